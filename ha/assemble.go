@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/peer"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // NewNode validates cfg, loads the local state, and returns a node that is ready to run.
@@ -103,7 +104,7 @@ func (cfg NodeConfig) withDefaults(keys record.Keys) (NodeConfig, error) {
 	cfg.Mode = cmp.Or(cfg.Mode, quorum.ModeQuorum)
 	cfg.Exit = cmp.Or(cfg.Exit, ExitHandOver)
 	if cfg.Reader == nil {
-		cfg.Reader = record.NewReader(keys)
+		cfg.Reader = stored.NewReader(keys)
 	}
 	cfg.Timing = cfg.Timing.Defaults()
 	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -103,7 +103,7 @@ type NodeConfig struct {
 	Warnings func() []string
 	// CodedWarnings is like Warnings, for warnings that have a code.
 	CodedWarnings func() []pg.Warning
-	// Warmth optionally returns the value of record.Member.Warm. It is called often and must not block.
+	// Warmth optionally returns the value of stored.Member.Warm. It is called often and must not block.
 	Warmth func() *int
 	// Policy can veto actions that the node would take automatically.
 	Policy Policy
@@ -117,7 +117,7 @@ type NodeConfig struct {
 	// Reader decodes the cluster's records. If it is nil, the node creates its own. Nodes in the
 	// same process, as in a simulation, can share a Reader so that each record is decoded only
 	// once.
-	Reader *record.Reader
+	Reader *stored.Reader
 }
 
 // Settings contains the options that can be changed while a Node is running. They may differ
@@ -302,8 +302,14 @@ type Policy struct {
 	// an election in progress, or the recorded primary in a cluster without a leader.
 	Failover func(now record.Cluster) (refusal string)
 	// Rebuild is called before the node's data is rewound or re-cloned. It is not called for a
-	// rewind or clone alongside the old data (rejoin.Beside).
-	Rebuild func(plan rejoin.Plan) (refusal string)
+	// rewind or clone alongside the old data.
+	Rebuild func(plan RebuildPlan) (refusal string)
+}
+
+// RebuildPlan describes a rewind or re-clone that a node is about to start.
+type RebuildPlan struct {
+	Action string // rewind or clone
+	Why    string
 }
 
 // Events contains optional callbacks. They run on the node's own goroutine, so they must return

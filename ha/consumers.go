@@ -94,7 +94,7 @@ func (k *consumerManager) warnings() []string {
 
 // lostSlots returns the former primary's logical slots that the promoted server of the given node does
 // not have.
-func lostSlots(records record.Cluster, server pg.Status, node string) []string {
+func lostSlots(records Records, server pg.Status, node string) []string {
 	wasPrimary := records.Status.Value.Leader == node
 	var lost []string
 	for _, slot := range records.Status.Value.Logical.Slots {

@@ -5,7 +5,6 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -13,7 +12,7 @@ import (
 // another node keeps only the failover slots.
 func TestLostSlots(t *testing.T) {
 	t.Parallel()
-	var records record.Cluster
+	var records Records
 	records.Status.Value.Leader = "a"
 	records.Status.Value.Logical.Slots = []pg.LogicalSlot{{Name: "gone"}, {Name: "invalid"}, {Name: "plain"}, {Name: "synced", Failover: true}}
 	var server pg.Status

@@ -8,7 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/departure"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -16,7 +16,7 @@ import (
 // cannot make the primary shut down.
 func TestOutsiderAnnouncesNoDeparture(t *testing.T) {
 	t.Parallel()
-	records := record.Cluster{Members: []record.Host{{Name: "a"}}}
+	records := Records{Members: []stored.Host{{Name: "a"}}}
 	records.Members[0].Value.APIURL = "https://a"
 	records.Quorum.Value.Primary = testMember("a")
 	announces := func(stray bool, duplicateOf string) bool {

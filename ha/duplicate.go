@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -115,21 +116,21 @@ func (d *duplicateDetector) refusedOwnRecord() bool {
 }
 
 // recordIsCorrupt reports whether the member record with this node's name cannot be decoded.
-func (d *duplicateDetector) recordIsCorrupt(records record.Cluster) bool {
-	return slices.ContainsFunc(records.Garbled, func(h record.Host) bool { return h.Name == d.cfg.Name })
+func (d *duplicateDetector) recordIsCorrupt(records Records) bool {
+	return slices.ContainsFunc(records.Garbled, func(h stored.Host) bool { return h.Name == d.cfg.Name })
 }
 
 // duplicateRecord returns the member record that another agent wrote with this node's name.
-func (d *duplicateDetector) duplicateRecord(records record.Cluster) (record.Host, bool) {
-	at := slices.IndexFunc(records.Members, func(h record.Host) bool { return h.Name == d.cfg.Name && !d.isOwn(h) })
+func (d *duplicateDetector) duplicateRecord(records Records) (stored.Host, bool) {
+	at := slices.IndexFunc(records.Members, func(h stored.Host) bool { return h.Name == d.cfg.Name && !d.isOwn(h) })
 	if at < 0 {
-		return record.Host{}, false
+		return stored.Host{}, false
 	}
 	return records.Members[at], true
 }
 
 // isOwn reports whether this agent wrote the member record, possibly before a restart.
-func (d *duplicateDetector) isOwn(h record.Host) bool {
+func (d *duplicateDetector) isOwn(h stored.Host) bool {
 	if h.Session == leasing.LockerOf(d.locker).InForce() {
 		return true
 	}
@@ -144,7 +145,7 @@ func (d *duplicateDetector) isOwn(h record.Host) bool {
 }
 
 // hasSameState reports whether the agent that wrote a member record has this agent's saved state.
-func (d *duplicateDetector) hasSameState(h record.Host) bool {
+func (d *duplicateDetector) hasSameState(h stored.Host) bool {
 	origin := cmp.Or(h.Value.Origin, h.Value.Incarnation)
 	if own := d.memory.State().Origin; own != "" && origin != "" {
 		return own == origin
@@ -156,7 +157,7 @@ func (d *duplicateDetector) hasSameState(h record.Host) bool {
 // running. That happens if this host is a clone that advertises the address of the original. Either
 // a server responds at that address while the local one is stopped, or the other agent takes its
 // record back.
-func (d *duplicateDetector) detectCopy(ctx context.Context, records record.Cluster, server pg.Status) {
+func (d *duplicateDetector) detectCopy(ctx context.Context, records Records, server pg.Status) {
 	for _, h := range records.Members {
 		switch {
 		case h.Name != d.cfg.Name || !d.isOwn(h):
@@ -175,9 +176,9 @@ func (d *duplicateDetector) detectCopy(ctx context.Context, records record.Clust
 }
 
 // mayBeCopy reports whether the apparent predecessor may still take its record back.
-func (d *duplicateDetector) mayBeCopy(records record.Cluster) bool {
+func (d *duplicateDetector) mayBeCopy(records Records) bool {
 	recent := d.published.IsZero() || d.cfg.Clock.Since(d.published) < d.cfg.Timing.Observe+d.cfg.Timing.Request
-	streaming := slices.ContainsFunc(records.Members, func(h record.Host) bool { return h.Value.State == "streaming" })
+	streaming := slices.ContainsFunc(records.Members, func(h stored.Host) bool { return h.Value.State == "streaming" })
 	// A replica that streams while this node's server is stopped suggests that the original is
 	// running. A primary without members has no replica to show that, so its clone always waits.
 	// Otherwise the clone would stop the original.
@@ -211,7 +212,7 @@ func (d *duplicateDetector) nameTaken() string {
 }
 
 // inactiveDuplicate describes the agent that steps aside for this one, or returns "".
-func (d *duplicateDetector) inactiveDuplicate(records record.Cluster) string {
+func (d *duplicateDetector) inactiveDuplicate(records Records) string {
 	for _, idle := range records.Namesakes {
 		if idle.Node == d.cfg.Name && d.notice == nil {
 			return idle.String()
@@ -226,8 +227,8 @@ func (n *Node) stepAside(ctx context.Context, server pg.Status, why string) (tim
 	n.why = why
 	n.publisher.releaseMemberLock(ctx)
 	n.publisher.releaseAlive(ctx)
-	n.hold(ctx, &n.duplicate.notice, n.keys.Namesake(n.cfg.Name), string(record.Encode(record.Namesake{
-		Format: record.Format, Place: n.cfg.Place, ConnURL: n.connURL(), Version: n.cfg.Version,
+	n.hold(ctx, &n.duplicate.notice, n.keys.Namesake(n.cfg.Name), string(stored.Encode(stored.Namesake{
+		Format: stored.Format, Place: n.cfg.Place, ConnURL: n.connURL(), Version: n.cfg.Version,
 	})))
 	if server.Ended() || n.memory.State().Maintenance {
 		return n.cfg.Timing.Observe, nil

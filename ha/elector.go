@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -81,7 +82,7 @@ type ElectorConfig struct {
 type nodeFacts struct {
 	// upstream returns the connection details for streaming from a node. Without them, this node cannot
 	// catch up from a more advanced node that is not eligible, and does not win such an election.
-	upstream func(now record.Cluster, node string) (pg.Upstream, error)
+	upstream func(now Records, node string) (pg.Upstream, error)
 	// promised returns the remaining time of this node's promise not to vote.
 	promised func() time.Duration
 	// delayed reports whether the server has WAL whose replay is delayed by recovery_min_apply_delay. If
@@ -128,7 +129,7 @@ type Elector struct {
 type electionMark struct {
 	id    uint64
 	nonce string
-	phase record.Phase
+	phase stored.Phase
 	// salvaged is the position of a winner that an operator chose. Its deadline starts over while it
 	// receives WAL; see salvageWAL.
 	salvaged uint64
@@ -213,7 +214,7 @@ func (e *Elector) Reconfigure(s ElectorSettings) {
 // Step decides on and performs one action, based on records that were just read. After an error,
 // the action was either not performed or its outcome is unknown. The caller should reread the
 // records and call Step again.
-func (e *Elector) Step(ctx context.Context, now record.Cluster) (Outcome, error) {
+func (e *Elector) Step(ctx context.Context, now Records) (Outcome, error) {
 	view := e.view(now)
 	view.Started = view.Phase == election.PhaseFencing && e.hasStartedSinceVote(ctx, view.Votes)
 	plan := election.Decide(view)
@@ -261,7 +262,7 @@ func (e *Elector) Leave(ctx context.Context) error {
 }
 
 // present returns the number of recorded nodes that are running with their recorded incarnation.
-func present(now record.Cluster) int {
+func present(now Records) int {
 	there := 0
 	for _, m := range now.Quorum.Value.D() {
 		if published, ok := now.Member(m.Node); ok && published.Incarnation == m.Incarnation {
@@ -271,7 +272,7 @@ func present(now record.Cluster) int {
 	return there
 }
 
-func (e *Elector) view(now record.Cluster) election.View {
+func (e *Elector) view(now Records) election.View {
 	state := now.Failover.Value
 	local := e.cfg.Memory.State()
 	mark := electionMark{id: state.ID, nonce: state.Nonce, phase: state.Phase}
@@ -314,7 +315,7 @@ func (e *Elector) view(now record.Cluster) election.View {
 	}
 	view.Held, view.HeldUntil = e.heldBack(now)
 	if e.cfg.Refuse != nil {
-		view.Refused = e.cfg.Refuse(now)
+		view.Refused = e.cfg.Refuse(now.Summary())
 	}
 	pause := election.PauseAfter(view.Failed, e.cfg.Timing.Observe)
 	view.Pause = pause - view.Overdue
@@ -336,8 +337,8 @@ func (e *Elector) view(now record.Cluster) election.View {
 // isReleasedLock reports whether the given lock is one that this node has already released. After
 // the store is restored from a backup, such a lock can reappear in the session that the node keeps
 // renewing. The Locker deletes it at the next acquisition.
-func (e *Elector) isReleasedLock(held record.Lock, now record.Cluster) bool {
-	return held.Holder == e.cfg.Name && slices.ContainsFunc(now.Members, func(h record.Host) bool {
+func (e *Elector) isReleasedLock(held stored.Lock, now Records) bool {
+	return held.Holder == e.cfg.Name && slices.ContainsFunc(now.Members, func(h stored.Host) bool {
 		return h.Name == e.cfg.Name && h.Session == held.Session
 	})
 }
@@ -345,13 +346,13 @@ func (e *Elector) isReleasedLock(held record.Lock, now record.Cluster) bool {
 // heldBack returns how long, and until when, MinInterval still prevents an automatic failover. The
 // time of the last failover comes from the winner's wall clock, which may be wrong. The wait
 // therefore also ends once this node has observed the current term for MinInterval.
-func (e *Elector) heldBack(now record.Cluster) (time.Duration, time.Time) {
+func (e *Elector) heldBack(now Records) (time.Duration, time.Time) {
 	state := now.Failover.Value
-	if e.cfg.MinInterval <= 0 || state.Phase != record.PhaseTaken {
+	if e.cfg.MinInterval <= 0 || state.Phase != stored.PhaseTaken {
 		return 0, time.Time{}
 	}
 	for _, term := range slices.Backward(now.History.Value) {
-		if term.Cause != record.CauseFailover {
+		if term.Cause != stored.CauseFailover {
 			continue
 		}
 		at, err := time.Parse(time.RFC3339, term.At)
@@ -369,7 +370,7 @@ func (e *Elector) self() quorum.Member { return e.cfg.Memory.State().Member(e.cf
 
 // electionGuards returns the conditions for changing an election: there is no leader, and neither
 // the quorum nor the election has changed since it was read.
-func (e *Elector) electionGuards(now record.Cluster) []dcs.Guard {
+func (e *Elector) electionGuards(now Records) []dcs.Guard {
 	return []dcs.Guard{
 		{Key: e.cfg.Keys.Leader(), Absent: true},
 		now.Quorum.Guard(e.cfg.Keys.Quorum()),
@@ -378,7 +379,7 @@ func (e *Elector) electionGuards(now record.Cluster) []dcs.Guard {
 }
 
 // deposeGuards returns the conditions for opening an election that deletes the leader's lock.
-func (e *Elector) deposeGuards(now record.Cluster) []dcs.Guard {
+func (e *Elector) deposeGuards(now Records) []dcs.Guard {
 	return []dcs.Guard{
 		dcs.Held(e.cfg.Keys.Leader(), now.Leader.Created),
 		// A leader revokes its waiver by rewriting this record, and then relies on its lease again.
@@ -391,16 +392,16 @@ func (e *Elector) deposeGuards(now record.Cluster) []dcs.Guard {
 
 // open starts a new election. If this node does not hold the coordinator's lock yet, it acquires
 // the lock in the same transaction.
-func (e *Elector) open(ctx context.Context, now record.Cluster, plan election.Plan) error {
+func (e *Elector) open(ctx context.Context, now Records, plan election.Plan) error {
 	nonce, err := defaults.Nonce(e.cfg.Rand)
 	if err != nil {
 		return err
 	}
-	state := record.FailoverState{
-		Format:         record.Format,
+	state := stored.FailoverState{
+		Format:         stored.Format,
 		ID:             plan.ID,
 		Nonce:          nonce,
-		Phase:          record.PhaseFencing,
+		Phase:          stored.PhaseFencing,
 		Manager:        e.cfg.Name,
 		Electorate:     plan.Electorate,
 		QuorumRevision: uint64(now.Quorum.Revision),
@@ -415,7 +416,7 @@ func (e *Elector) open(ctx context.Context, now record.Cluster, plan election.Pl
 	}
 	txn := dcs.Txn{
 		If:   e.electionGuards(now),
-		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: record.Encode(state)}},
+		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: stored.Encode(state)}},
 	}
 	if now.Leader.Held() { // fast failover: depose the suspected leader
 		txn.If = e.deposeGuards(now)
@@ -460,7 +461,7 @@ func (e *Elector) commit(ctx context.Context, txn dcs.Txn) error {
 
 // vote saves the election's ID as the promised term, isolates the server, reads its position and
 // writes the vote.
-func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Plan) error {
+func (e *Elector) vote(ctx context.Context, now Records, plan election.Plan) error {
 	state := now.Failover.Value
 	// The promised term is saved first, so that a voter never follows the former primary again,
 	// even if a restored store shows that primary as the leader.
@@ -477,8 +478,8 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 		return err
 	}
 	mayWin := counts && !e.cfg.NoFailover && !e.self().IsWitness()
-	vote := record.Vote{
-		Format:      record.Format,
+	vote := stored.Vote{
+		Format:      stored.Format,
 		ID:          state.ID,
 		Nonce:       state.Nonce,
 		Member:      e.self(),
@@ -517,7 +518,7 @@ func (e *Elector) vote(ctx context.Context, now record.Cluster, plan election.Pl
 	err = e.cfg.Effects.Run("election/vote", func() error {
 		return e.commit(ctx, dcs.Txn{
 			If:   append(e.electionGuards(now), unvoted),
-			Then: []dcs.Op{{Key: key, Value: record.Encode(vote)}},
+			Then: []dcs.Op{{Key: key, Value: stored.Encode(vote)}},
 		})
 	})
 	if err != nil {
@@ -535,14 +536,14 @@ func (e *Elector) hasDelayedWAL() bool { return e.node.delayed != nil && e.node.
 // from a newer leader if the source has since followed one. This node's acknowledgments of it do
 // not count toward any commit, unless it streams under its member name and the source itself wins,
 // for example by an operator's decision. This node is then an ordinary standby of its promised term.
-func (e *Elector) catchUp(ctx context.Context, now record.Cluster, plan election.Plan) (again bool, err error) {
+func (e *Elector) catchUp(ctx context.Context, now Records, plan election.Plan) (again bool, err error) {
 	server, ok := pg.As[streamer](e.cfg.Postgres)
 	if !ok || e.node.upstream == nil {
 		return false, errors.New("this node is behind, but its controller cannot stream from another standby")
 	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "catching up")
 	defer cancel()
-	i := slices.IndexFunc(now.Votes, func(v record.HeldVote) bool {
+	i := slices.IndexFunc(now.Votes, func(v stored.HeldVote) bool {
 		return v.ID == plan.ID && v.Nonce == now.Failover.Value.Nonce && v.Member == plan.Source
 	})
 	if i < 0 {
@@ -587,14 +588,14 @@ func (e *Elector) savePromisedTerm(id uint64, nonce string) error {
 }
 
 // name records the winner.
-func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Plan) error {
+func (e *Elector) name(ctx context.Context, now Records, plan election.Plan) error {
 	state := clusterstate.WithWinner(now, plan)
 	guards := e.electionGuards(now)
 	if plan.Lossy {
 		// A vote that has arrived since the records were read may prevent the loss.
 		for _, m := range plan.Missing {
 			key := e.cfg.Keys.Vote(plan.ID, m.Node)
-			if !slices.ContainsFunc(now.Votes, func(v record.HeldVote) bool { return v.Key == key }) {
+			if !slices.ContainsFunc(now.Votes, func(v stored.HeldVote) bool { return v.Key == key }) {
 				guards = append(guards, dcs.Guard{Key: key, Absent: true})
 			}
 		}
@@ -608,7 +609,7 @@ func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Pl
 	}
 	txn := dcs.Txn{
 		If:   guards,
-		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: record.Encode(state)}},
+		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: stored.Encode(state)}},
 	}
 	if err := e.cfg.Effects.Run("election/name", func() error { return e.asCoordinator(ctx, txn) }); err != nil {
 		return err
@@ -626,7 +627,7 @@ func (e *Elector) name(ctx context.Context, now record.Cluster, plan election.Pl
 
 // takeOver ends the election with one transaction that creates `leader`, makes the winner the
 // primary in `quorum`, reserves a timeline, and records which node is promoting.
-func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan election.Plan) (*Office, error) {
+func (e *Elector) takeOver(ctx context.Context, now Records, plan election.Plan) (*Office, error) {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	keys := e.cfg.Keys
@@ -642,7 +643,7 @@ func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan electio
 		return nil, err
 	}
 	next := recorded.Next(nonce, recorded.After(plan.Winner))
-	state.Phase = record.PhaseTaken
+	state.Phase = stored.PhaseTaken
 	txn := newTermTxn(keys, now, state, next, history)
 	var lease *lock.Lease
 	err = e.cfg.Effects.Run("election/take-over", func() error {
@@ -666,7 +667,7 @@ func (e *Elector) takeOver(ctx context.Context, now record.Cluster, plan electio
 
 // newTermTxn returns the transaction that makes the winner of the given election the primary of its
 // term.
-func newTermTxn(keys record.Keys, now record.Cluster, state record.FailoverState, next record.Quorum, history record.History) dcs.Txn {
+func newTermTxn(keys record.Keys, now Records, state stored.FailoverState, next stored.Quorum, history stored.History) dcs.Txn {
 	return dcs.Txn{
 		// The new records are derived from the ones that were read. Without these conditions, the
 		// transaction could overwrite a newer quorum or election with an older one.
@@ -678,10 +679,10 @@ func newTermTxn(keys record.Keys, now record.Cluster, state record.FailoverState
 			now.Promoting.Guard(keys.CurrentPromotingHost()),
 		},
 		Then: []dcs.Op{
-			{Key: keys.FailoverState(), Value: record.Encode(state)},
-			{Key: keys.Quorum(), Value: record.Encode(next)},
-			{Key: keys.History(), Value: record.Encode(history)},
-			{Key: keys.CurrentPromotingHost(), Value: record.Encode(record.Promoting{Host: state.Winner.Node, Term: state.ID})},
+			{Key: keys.FailoverState(), Value: stored.Encode(state)},
+			{Key: keys.Quorum(), Value: stored.Encode(next)},
+			{Key: keys.History(), Value: stored.Encode(history)},
+			{Key: keys.CurrentPromotingHost(), Value: stored.Encode(stored.Promoting{Host: state.Winner.Node, Term: state.ID})},
 		},
 	}
 }
@@ -689,7 +690,7 @@ func newTermTxn(keys record.Keys, now record.Cluster, state record.FailoverState
 // mayTakeOver isolates the server and reads its position again, because it may have been restarted
 // since it voted. The target of a switchover must have all of the former primary's WAL. mayTakeOver
 // also returns the former primary.
-func (e *Elector) mayTakeOver(ctx context.Context, now record.Cluster) (position pg.Position, former quorum.Member, err error) {
+func (e *Elector) mayTakeOver(ctx context.Context, now Records) (position pg.Position, former quorum.Member, err error) {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	handover := state.Handover
@@ -720,7 +721,7 @@ func (e *Elector) mayTakeOver(ctx context.Context, now record.Cluster) (position
 
 // reserve returns the history with the winner's term added. After a switchover, the history already
 // contains the term.
-func (e *Elector) reserve(now record.Cluster, position pg.Position) (record.History, record.Term) {
+func (e *Elector) reserve(now Records, position pg.Position) (stored.History, stored.Term) {
 	state := now.Failover.Value
 	if term, ok := now.History.Value.Find(state.ID); ok && state.Handover != nil {
 		return now.History.Value, term
@@ -729,7 +730,7 @@ func (e *Elector) reserve(now record.Cluster, position pg.Position) (record.Hist
 	// used the same ID, a standby of one primary could follow the other and acknowledge commits
 	// that it does not have.
 	timeline := max(clusterstate.UsedTimeline(now), position.Timeline)
-	term := record.Term{
+	term := stored.Term{
 		ID:        state.ID,
 		Primary:   e.cfg.Name,
 		Timeline:  timeline + 1,
@@ -737,22 +738,22 @@ func (e *Elector) reserve(now record.Cluster, position pg.Position) (record.Hist
 		Begins:    position.LSN,
 		At:        e.wallText(),
 		Loss:      state.Loss,
-		Cause:     record.CauseFailover,
+		Cause:     stored.CauseFailover,
 		Report:    state.Report,
 		Nonce:     state.Nonce,
 		Protected: wasProtected(now),
 	}
 	if state.Report != nil && state.Report.By != "" {
-		term.Cause = record.CauseOperator
+		term.Cause = stored.CauseOperator
 	}
 	return now.Began(term), term
 }
 
 // wasProtected reports whether the last primary has published that it protects canceled commits. A later
 // winner that never recorded its promotion has had no clients.
-func wasProtected(now record.Cluster) bool {
+func wasProtected(now Records) bool {
 	status := now.Status.Value
-	promotedLater := func(t record.Term) bool { return t.ID > status.Term && t.SwitchAt != 0 }
+	promotedLater := func(t stored.Term) bool { return t.ID > status.Term && t.SwitchAt != 0 }
 	return status.ProtectsCommits && !slices.ContainsFunc(now.History.Value, promotedLater)
 }
 

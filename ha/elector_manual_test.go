@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -23,8 +24,8 @@ func TestManualFailoverWithoutMemberRecords(t *testing.T) {
 			}
 		},
 		"cluster-wide setting": func(b *bench, mode string) {
-			config := record.Config{Format: record.Format, Version: 1, Values: map[string]json.RawMessage{"failover": record.Encode(mode)}}
-			_, err := b.store.Commit(b.t.Context(), dcs.Txn{Then: []dcs.Op{{Key: b.keys.Config(), Value: record.Encode(config)}}})
+			config := record.Config{Format: stored.Format, Version: 1, Values: map[string]json.RawMessage{"failover": stored.Encode(mode)}}
+			_, err := b.store.Commit(b.t.Context(), dcs.Txn{Then: []dcs.Op{{Key: b.keys.Config(), Value: stored.Encode(config)}}})
 			require.NoError(b.t, err)
 		},
 	} {

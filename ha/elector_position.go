@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/decide/rejoin"
@@ -21,7 +20,7 @@ var errNoPosition = errors.New("could not read the WAL position")
 // fencedPosition isolates the server and reads its WAL position. A copy that has not reached its
 // minimum recovery point has no valid position and may not accept connections, so its server is
 // isolated by stopping it.
-func (e *Elector) fencedPosition(ctx context.Context, now record.Cluster) (position pg.Position, counts bool, err error) {
+func (e *Elector) fencedPosition(ctx context.Context, now Records) (position pg.Position, counts bool, err error) {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "fence")
 	defer cancel()
 	local := e.cfg.Memory.State()
@@ -76,8 +75,8 @@ func (e *Elector) serverIsUnusable(ctx context.Context) bool {
 	return status.Process != pg.ProcessStarting && !status.NoSessions
 }
 
-// unfitReason returns the value of record.Vote.Unfit for a fenced server.
-func (e *Elector) unfitReason(now record.Cluster) (reason string) {
+// unfitReason returns the value of stored.Vote.Unfit for a fenced server.
+func (e *Elector) unfitReason(now Records) (reason string) {
 	if checker, ok := pg.As[pg.SessionChecker](e.cfg.Postgres); ok {
 		reason = checker.SessionFailure().Message
 	}
@@ -102,7 +101,7 @@ func (e *Elector) hasStartedSinceVote(ctx context.Context, votes []election.Vote
 
 // stoppedPosition stops an unusable server and reads its position from its files. The cause argument
 // is the error from fencedPosition.
-func (e *Elector) stoppedPosition(ctx context.Context, now record.Cluster, cause error) (pg.Position, error) {
+func (e *Elector) stoppedPosition(ctx context.Context, now Records, cause error) (pg.Position, error) {
 	// Damaged data may end before commits that it has acknowledged.
 	if errors.Is(cause, pg.ErrCorrupt) {
 		return pg.Position{}, cause
@@ -122,7 +121,7 @@ func (e *Elector) stoppedPosition(ctx context.Context, now record.Cluster, cause
 }
 
 // checkPosition returns an error if the data must not vote as the recorded incarnation.
-func (e *Elector) checkPosition(now record.Cluster, position pg.Position, lineage pg.Lineage) error {
+func (e *Elector) checkPosition(now Records, position pg.Position, lineage pg.Lineage) error {
 	// Data that ends before a position that it is known to have reached has been rolled back. It
 	// may lack commits that it acknowledged.
 	if published := e.cfg.Memory.State().Published; position.Compare(published) < 0 {

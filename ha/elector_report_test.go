@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -80,7 +81,7 @@ func TestLaggingCandidateCatchesUp(t *testing.T) {
 		require.True(t, c.fenced, "c must be isolated again before its second vote")
 		term, ok := b.records().History.Value.Find(8)
 		require.True(t, ok)
-		require.Equal(t, record.CauseFailover, term.Cause)
+		require.Equal(t, stored.CauseFailover, term.Cause)
 		require.Equal(t, []record.Ballot{
 			{Member: members("a")[0], Verdict: "missing"},
 			{Member: members("b")[0], Position: pg.Position{Timeline: 3, LSN: 0x5000148}, Verdict: "nofailover"},
@@ -121,7 +122,7 @@ func TestCatchUpTimesOut(t *testing.T) {
 // failedOver returns a cluster whose last failover happened at the given time.
 func failedOver(t *testing.T, at string) *bench {
 	b := newBench(t, recordedABC(), map[string]pg.LSN{"a": 0x5000000, "b": 0x5000000, "c": 0x5000000})
-	b.write(b.keys.History(), record.History{{ID: 7, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 0x4000000, At: at, Cause: record.CauseFailover}})
+	b.write(b.keys.History(), stored.History{{ID: 7, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 0x4000000, At: at, Cause: stored.CauseFailover}})
 	return b
 }
 
@@ -185,13 +186,13 @@ func TestRefusedFailover(t *testing.T) {
 func TestADeadPrimaryIsNotWaitedFor(t *testing.T) {
 	t.Parallel()
 	for name, published := range map[string]struct {
-		member record.Member
+		member stored.Member
 		opens  bool
 	}{
-		"its server has stopped":                             {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "stopped"}, true},
-		"its server has crashed":                             {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "crashed"}, true},
-		"its data is gone":                                   {record.Member{Format: 1, Incarnation: "2", Role: "uninitialized", State: "stopped"}, true},
-		"its server is running and may only be disconnected": {record.Member{Format: 1, Incarnation: "1", Role: "replica", State: "running"}, false},
+		"its server has stopped":                             {stored.Member{Format: 1, Incarnation: "1", Role: "replica", State: "stopped"}, true},
+		"its server has crashed":                             {stored.Member{Format: 1, Incarnation: "1", Role: "replica", State: "crashed"}, true},
+		"its data is gone":                                   {stored.Member{Format: 1, Incarnation: "2", Role: "uninitialized", State: "stopped"}, true},
+		"its server is running and may only be disconnected": {stored.Member{Format: 1, Incarnation: "1", Role: "replica", State: "running"}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -212,13 +213,13 @@ func TestADeadPrimaryIsNotWaitedFor(t *testing.T) {
 // that cannot be shortened yet fits into the store.
 func TestHistoryKeepsOnlyRecentReports(t *testing.T) {
 	t.Parallel()
-	var history record.History
+	var history stored.History
 	report := &record.Report{Ballots: []record.Ballot{{Member: quorum.Member{Node: "a", Incarnation: "1"}}}}
 	for id := range uint64(500) {
-		history = history.With(record.Term{ID: id, Primary: "a", Timeline: 1, Parent: 1, Cause: record.CauseFailover, Report: report})
+		history = history.With(stored.Term{ID: id, Primary: "a", Timeline: 1, Parent: 1, Cause: stored.CauseFailover, Report: report})
 	}
 	require.Len(t, history, 500)
 	require.Nil(t, history[489].Report)
 	require.NotNil(t, history[490].Report)
-	require.Less(t, len(record.Encode(history)), 128<<10)
+	require.Less(t, len(stored.Encode(history)), 128<<10)
 }

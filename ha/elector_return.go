@@ -6,24 +6,24 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // MayReturn returns nil if this node may resume its leadership without an election. The node must
 // be the recorded primary, and no other node may hold the lock or have won an election. The caller
 // must ensure that the server has every commit of its term: it is still running as the primary, or is
 // unchanged since the clean shutdown that ended the term.
-func (e *Elector) MayReturn(now record.Cluster) error {
+func (e *Elector) MayReturn(now Records) error {
 	state := now.Failover.Value
 	switch {
 	case now.Leader.Held():
 		return fmt.Errorf("%s holds the leader lock", now.Leader.Holder)
 	case now.Quorum.Value.Primary != e.self():
 		return fmt.Errorf("the recorded primary is %s", now.Quorum.Value.Primary)
-	case state.Phase == record.PhaseWon:
+	case state.Phase == stored.PhaseWon:
 		return fmt.Errorf("%s has won election %d", state.Winner, state.ID)
 	case clusterstate.Deposed(now):
 		return fmt.Errorf("an operator has deposed the primary in election %d", state.ID)
@@ -38,7 +38,7 @@ func (e *Elector) MayReturn(now record.Cluster) error {
 // store outage. It uses one transaction, which fails if another node holds the lock or has won an
 // election. The result is a new term on the same timeline. If an election is open, the term takes
 // its ID, so that nodes that are isolated for it can follow again.
-func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, error) {
+func (e *Elector) Return(ctx context.Context, now Records) (*Office, error) {
 	if err := e.MayReturn(now); err != nil {
 		return nil, fmt.Errorf("could not resume leadership: %w", err)
 	}
@@ -48,18 +48,18 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 	}
 	state := now.Failover.Value
 	local := e.cfg.Memory.State()
-	open := state.Phase == record.PhaseFencing && !local.Bars(state.ID, state.Nonce)
+	open := state.Phase == stored.PhaseFencing && !local.Bars(state.ID, state.Nonce)
 	after := state.ID
 	if !open {
 		id, nonce, err := e.ownNumber(now)
 		if err != nil {
 			return nil, err
 		}
-		state = record.FailoverState{
-			Format: record.Format, ID: id, Nonce: nonce, Manager: e.cfg.Name, Electorate: now.Quorum.Value.D(),
+		state = stored.FailoverState{
+			Format: stored.Format, ID: id, Nonce: nonce, Manager: e.cfg.Name, Electorate: now.Quorum.Value.D(),
 		}
 	}
-	state.Phase = record.PhaseTaken
+	state.Phase = stored.PhaseTaken
 	state.Winner = e.self()
 	state.Reason = "the recorded primary resumed its leadership"
 	err = e.cfg.Effects.Run("office/pledge", func() error {
@@ -92,7 +92,7 @@ func (e *Elector) Return(ctx context.Context, now record.Cluster) (*Office, erro
 
 // ownNumber returns an ID and nonce for a term without an election. The ID is higher than every
 // known election and promised term. An ID from an earlier attempt is reused if possible.
-func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err error) {
+func (e *Elector) ownNumber(now Records) (id uint64, nonce string, err error) {
 	local := e.cfg.Memory.State()
 	lastElection := now.Failover.Value.ID
 	highestPromised := now.HighestPledge()
@@ -108,18 +108,18 @@ func (e *Elector) ownNumber(now record.Cluster) (id uint64, nonce string, err er
 // sameTimeline returns a term that continues the last term's timeline, and the transaction that
 // records it. The transaction rewrites `quorum` unchanged, so that a write from the previous term
 // can no longer be applied.
-func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, last record.Term) (*Office, dcs.Txn, error) {
+func (e *Elector) sameTimeline(now Records, state stored.FailoverState, last stored.Term) (*Office, dcs.Txn, error) {
 	nonce, err := defaults.Nonce(e.cfg.Rand)
 	if err != nil {
 		return nil, dcs.Txn{}, err
 	}
 	next := now.Quorum.Value.Next(nonce, now.Quorum.Value.Config)
-	term := record.Term{
+	term := stored.Term{
 		ID:       state.ID,
 		Primary:  e.cfg.Name,
 		Timeline: last.Timeline,
 		At:       e.wallText(),
-		Cause:    record.CauseReturned,
+		Cause:    stored.CauseReturned,
 		Nonce:    state.Nonce,
 	}
 	// The transaction also ends any open election. Its votes would otherwise stay valid, although
@@ -132,7 +132,7 @@ func (e *Elector) sameTimeline(now record.Cluster, state record.FailoverState, l
 // this node saved on disk. It is used after the agent restarted or the lease expired locally during
 // a store outage. The server must be running as the primary of that term. One transaction moves the
 // key to the Locker's session and rewrites `quorum`.
-func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstate.OfficeMark) (*Office, error) {
+func (e *Elector) TakeUp(ctx context.Context, now Records, mark localstate.OfficeMark) (*Office, error) {
 	state := now.Failover.Value
 	local := e.cfg.Memory.State()
 	term, err := now.InOffice()
@@ -155,7 +155,7 @@ func (e *Elector) TakeUp(ctx context.Context, now record.Cluster, mark localstat
 	office := &Office{Term: mark.Term, Nonce: mark.Nonce, Timeline: term.Timeline, Recorded: next.Config}
 	txn := dcs.Txn{
 		If:   []dcs.Guard{now.Failover.Guard(keys.FailoverState()), now.Quorum.Guard(keys.Quorum())},
-		Then: []dcs.Op{{Key: keys.Quorum(), Value: record.Encode(next)}},
+		Then: []dcs.Op{{Key: keys.Quorum(), Value: stored.Encode(next)}},
 	}
 	err = e.cfg.Effects.Run("office/take-up", func() error {
 		office.Lease, err = e.cfg.Locker.Adopt(ctx, keys.Leader(), mark.Token, []byte(e.cfg.Name), txn)

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -28,9 +29,9 @@ type salvage struct {
 
 // isForced reports whether the election has a winner that an operator chose, directly or by making
 // its data the only recorded copy.
-func isForced(now record.Cluster) bool {
+func isForced(now Records) bool {
 	state := now.Failover.Value
-	if state.Phase != record.PhaseWon {
+	if state.Phase != stored.PhaseWon {
 		return false
 	}
 	namedByOperator := state.Report != nil && state.Report.By != ""
@@ -40,7 +41,7 @@ func isForced(now record.Cluster) bool {
 // salvageWAL makes a forced winner stream from a running voter that has more WAL, so that the
 // operator loses no more commits than necessary. It returns that voter, or "" if nothing more can be
 // gained. Errors count only as a lack of progress, because a forced failover is the last resort.
-func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
+func (e *Elector) salvageWAL(ctx context.Context, now Records) string {
 	server, ok := pg.As[streamer](e.cfg.Postgres)
 	if !isForced(now) || !ok || e.node.upstream == nil {
 		return ""
@@ -80,7 +81,7 @@ func (e *Elector) salvageWAL(ctx context.Context, now record.Cluster) string {
 }
 
 // chooseSource returns the most advanced running voter whose WAL continues a position, or "".
-func (s *salvage) chooseSource(now record.Cluster, held pg.Position) (source string) {
+func (s *salvage) chooseSource(now Records, held pg.Position) (source string) {
 	most := held
 	for _, ballot := range forcedBallots(now) {
 		if !s.isPossibleSource(now, ballot.Member) || ballot.Position.Compare(most) <= 0 {
@@ -97,7 +98,7 @@ func (s *salvage) chooseSource(now record.Cluster, held pg.Position) (source str
 
 // isPossibleSource reports whether a voter other than the winner is running and has not been
 // abandoned.
-func (s *salvage) isPossibleSource(now record.Cluster, voter quorum.Member) bool {
+func (s *salvage) isPossibleSource(now Records, voter quorum.Member) bool {
 	node, found := now.Member(voter.Node)
 	if !found || !slices.Contains(now.Alive, voter.Node) {
 		return false
@@ -110,7 +111,7 @@ func (s *salvage) isPossibleSource(now record.Cluster, voter quorum.Member) bool
 }
 
 // forcedBallots returns the votes that the operator overruled.
-func forcedBallots(now record.Cluster) []record.Ballot {
+func forcedBallots(now Records) []record.Ballot {
 	report := now.Failover.Value.Report
 	if history := now.History.Value; clusterstate.ChosenByOperator(now) == now.Failover.Value.Winner {
 		report = history[len(history)-1].Report
@@ -122,7 +123,7 @@ func forcedBallots(now record.Cluster) []record.Ballot {
 }
 
 // streamFrom points the server at another voter, and reports whether that has succeeded.
-func (e *Elector) streamFrom(ctx context.Context, server streamer, now record.Cluster, source string, held pg.Position) bool {
+func (e *Elector) streamFrom(ctx context.Context, server streamer, now Records, source string, held pg.Position) bool {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout/2, "catching up")
 	defer cancel()
 	up, err := e.node.upstream(now, source)

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -28,12 +29,12 @@ func TestSalvageSource(t *testing.T) {
 		"the voter's data has since been changed": {100, "2", []string{"c"}, ""},
 		"the voter's server has stopped":          {100, "1", nil, ""},
 	} {
-		voter := record.Host{Name: "c"}
+		voter := stored.Host{Name: "c"}
 		voter.Value.Incarnation = tc.incarnation
-		now := record.Cluster{Members: []record.Host{voter}, Alive: tc.alive}
-		now.History.Value = record.History{{ID: 1, Timeline: 1}, {ID: 2, Timeline: 2, Parent: 1, SwitchAt: 100}}
+		now := Records{Members: []stored.Host{voter}, Alive: tc.alive}
+		now.History.Value = stored.History{{ID: 1, Timeline: 1}, {ID: 2, Timeline: 2, Parent: 1, SwitchAt: 100}}
 		ballot := record.Ballot{Member: quorum.Member{Node: "c", Incarnation: "1"}, Position: pg.Position{Timeline: 2, LSN: 900}}
-		now.Failover.Value = record.FailoverState{
+		now.Failover.Value = stored.FailoverState{
 			Winner: quorum.Member{Node: "b", Incarnation: "1"},
 			Report: &record.Report{By: "operator", Ballots: []record.Ballot{ballot}},
 		}
@@ -92,9 +93,9 @@ func TestSalvageRestartsTheDeadline(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
 	e := &Elector{cfg: ElectorConfig{Name: "c", Memory: newMemory(t), Clock: mock, Wall: mock.Now}}
-	now := record.Cluster{Members: []record.Host{{Name: "b"}}}
-	now.Failover.Value = record.FailoverState{
-		ID: 8, Phase: record.PhaseWon, Winner: quorum.Member{Node: "b"}, Report: &record.Report{By: "operator"},
+	now := Records{Members: []stored.Host{{Name: "b"}}}
+	now.Failover.Value = stored.FailoverState{
+		ID: 8, Phase: stored.PhaseWon, Winner: quorum.Member{Node: "b"}, Report: &record.Report{By: "operator"},
 	}
 	overdueAt := func(lsn uint64) time.Duration {
 		mock.Add(time.Minute)
@@ -122,13 +123,13 @@ func TestRemainingLoss(t *testing.T) {
 
 func TestWasProtected(t *testing.T) {
 	t.Parallel()
-	var now record.Cluster
-	now.History.Value = record.History{{ID: 7, SwitchAt: 100}}
+	var now Records
+	now.History.Value = stored.History{{ID: 7, SwitchAt: 100}}
 	now.Status.Value.Term = 7
 	require.False(t, wasProtected(now))
 	now.Status.Value.ProtectsCommits = true
 	require.True(t, wasProtected(now))
-	now.History.Value = append(now.History.Value, record.Term{ID: 8})
+	now.History.Value = append(now.History.Value, stored.Term{ID: 8})
 	require.True(t, wasProtected(now), "a winner that was never promoted had no clients")
 	now.History.Value[1].SwitchAt = 200
 	require.False(t, wasProtected(now), "a later primary has not published its status")
@@ -136,8 +137,8 @@ func TestWasProtected(t *testing.T) {
 
 func TestElectedWinnerIsNotForced(t *testing.T) {
 	t.Parallel()
-	var now record.Cluster
-	now.Failover.Value = record.FailoverState{Phase: record.PhaseWon, Winner: quorum.Member{Node: "b"}, Report: &record.Report{}}
+	var now Records
+	now.Failover.Value = stored.FailoverState{Phase: stored.PhaseWon, Winner: quorum.Member{Node: "b"}, Report: &record.Report{}}
 	require.False(t, isForced(now))
 	now.Failover.Value.Report.By = "operator"
 	require.True(t, isForced(now))

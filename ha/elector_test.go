@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -84,11 +85,11 @@ func newBench(t *testing.T, recorded quorum.Config, positions map[string]pg.LSN)
 		electors: map[string]*ha.Elector{}, voters: map[string]*voter{}, memories: map[string]*localstate.Memory{},
 	}
 	_, err = b.store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{
-		{Key: keys.Quorum(), Value: record.Encode(record.Quorum{Format: 1, Version: 12, Nonce: "q", Config: recorded})},
-		{Key: keys.FailoverState(), Value: record.Encode(record.FailoverState{
-			Format: 1, ID: 7, Nonce: "seven", Phase: record.PhaseTaken, Winner: recorded.Primary,
+		{Key: keys.Quorum(), Value: stored.Encode(stored.Quorum{Format: 1, Version: 12, Nonce: "q", Config: recorded})},
+		{Key: keys.FailoverState(), Value: stored.Encode(stored.FailoverState{
+			Format: 1, ID: 7, Nonce: "seven", Phase: stored.PhaseTaken, Winner: recorded.Primary,
 		})},
-		{Key: keys.History(), Value: record.Encode(record.History{{ID: 7, Primary: recorded.Primary.Node, Timeline: 3}})},
+		{Key: keys.History(), Value: stored.Encode(stored.History{{ID: 7, Primary: recorded.Primary.Node, Timeline: 3}})},
 	}})
 	require.NoError(t, err)
 	for _, name := range []string{"a", "b", "c", "d"} {
@@ -120,7 +121,7 @@ func (b *bench) close() {
 	require.NoError(b.t, b.store.Close())
 }
 
-func (b *bench) records() record.Cluster {
+func (b *bench) records() stored.Cluster {
 	b.t.Helper()
 	records, err := clusterstate.Read(b.t.Context(), b.store, b.keys)
 	require.NoError(b.t, err)
@@ -176,10 +177,10 @@ func TestBasicElection(t *testing.T) {
 
 		r := b.records()
 		require.Equal(t, "c", r.Leader.Holder)
-		require.Equal(t, record.PhaseTaken, r.Failover.Value.Phase)
+		require.Equal(t, stored.PhaseTaken, r.Failover.Value.Phase)
 		require.Equal(t, "c.1 + ANY 1 (a.1, b.1)", r.Quorum.Value.String())
 		require.Equal(t, uint64(13), r.Quorum.Value.Version)
-		require.Equal(t, record.Promoting{Host: "c", Term: 8}, r.Promoting.Value)
+		require.Equal(t, stored.Promoting{Host: "c", Term: 8}, r.Promoting.Value)
 		term, err := r.InOffice()
 		require.NoError(t, err)
 		require.Equal(t, pg.Timeline(3), term.Parent)
@@ -305,10 +306,10 @@ func TestTakeOverNeedsUnchangedQuorum(t *testing.T) {
 			}
 		}
 		r := b.records()
-		require.NotEqual(t, record.PhaseTaken, r.Failover.Value.Phase)
+		require.NotEqual(t, stored.PhaseTaken, r.Failover.Value.Phase)
 		late := r.Quorum.Value
 		late.Members, late.Version = members("c"), 13
-		_, err := dcs.CompareAndSwap(t.Context(), b.store, b.keys.Quorum(), r.Quorum.Revision, record.Encode(late), "")
+		_, err := dcs.CompareAndSwap(t.Context(), b.store, b.keys.Quorum(), r.Quorum.Revision, stored.Encode(late), "")
 		require.NoError(t, err)
 		winner, _ := b.play("b", "c")
 		require.Empty(t, winner)
@@ -333,7 +334,7 @@ func TestTakeOverRespectsTheTimelineRecord(t *testing.T) {
 				require.Nil(t, out.Office)
 			}
 		}
-		require.Equal(t, record.PhaseWon, b.records().Failover.Value.Phase)
+		require.Equal(t, stored.PhaseWon, b.records().Failover.Value.Phase)
 		_, office := b.play("b", "c")
 		require.Equal(t, pg.Timeline(41), office.Timeline)
 	})
@@ -372,7 +373,7 @@ func TestMissingWinnerIsReplaced(t *testing.T) {
 				require.ErrorIs(t, err, lock.ErrHeld)
 			}
 		}
-		require.Equal(t, record.PhaseWon, b.records().Failover.Value.Phase)
+		require.Equal(t, stored.PhaseWon, b.records().Failover.Value.Phase)
 		require.Equal(t, "b.1", b.records().Failover.Value.Winner.String())
 		out, err := b.step("c")
 		require.NoError(t, err)
@@ -399,7 +400,7 @@ func TestNewElectorValidatesConfig(t *testing.T) {
 // write replaces a record unconditionally.
 func (b *bench) write(key string, value any) {
 	b.t.Helper()
-	_, err := b.store.Commit(b.t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Value: record.Encode(value)}}})
+	_, err := b.store.Commit(b.t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Value: stored.Encode(value)}}})
 	require.NoError(b.t, err)
 }
 

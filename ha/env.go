@@ -121,7 +121,7 @@ func (e *env) operator() (*admin.Operator, error) {
 }
 
 // upstreamOf returns the connection details of a node's server, based on the node's member record.
-func (e *env) upstreamOf(records record.Cluster, host string) (pg.Upstream, error) {
+func (e *env) upstreamOf(records Records, host string) (pg.Upstream, error) {
 	member, ok := records.Member(host)
 	if !ok {
 		return pg.Upstream{}, fmt.Errorf("%s has not published its address (members/%s)", host, host)
@@ -138,7 +138,7 @@ func (e *env) upstreamOf(records record.Cluster, host string) (pg.Upstream, erro
 // catchUpSource is like upstreamOf for a catch-up during an election. It uses a name that never
 // appears in synchronous_standby_names. If someone promoted the source by hand, this node would
 // otherwise acknowledge commits that the cluster later discards.
-func (e *env) catchUpSource(records record.Cluster, host string) (pg.Upstream, error) {
+func (e *env) catchUpSource(records Records, host string) (pg.Upstream, error) {
 	up, err := e.upstreamOf(records, host)
 	up.Name = e.self().String() + follow.Uncounted
 	return up, err
@@ -197,7 +197,7 @@ func (e *env) acquireRestartLock(ctx context.Context) (*lock.Lease, error) {
 	return e.locker.TryAcquire(bounded, e.keys.Remaster(), []byte(e.cfg.Name))
 }
 
-func (e *env) rereadRecords(ctx context.Context) (record.Cluster, error) {
+func (e *env) rereadRecords(ctx context.Context) (Records, error) {
 	bounded, cancel := e.request(ctx, "reading the store")
 	defer cancel()
 	return ReadRecords(bounded, e.cfg.Store, e.keys)
@@ -229,7 +229,7 @@ func (e *env) newIncarnation(ctx context.Context, cause error) (string, error) {
 }
 
 // isSwitchoverTarget reports whether the primary is being stopped for a switchover to this node.
-func (e *env) isSwitchoverTarget(records record.Cluster) bool {
+func (e *env) isSwitchoverTarget(records Records) bool {
 	return records.SwitchoverState.Value == record.SwitchoverStopping && records.Switchover.Value.Target == e.self()
 }
 

@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/pghad/pghad/ha/internal/publish"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -80,13 +80,13 @@ func (n *Node) collectFitness(ctx context.Context, v observation) {
 	}
 }
 
-// fitnessRecord returns the value of record.Member.Fitness.
-func (n *Node) fitnessRecord() *record.Fitness {
+// fitnessRecord returns the value of stored.Member.Fitness.
+func (n *Node) fitnessRecord() *stored.Fitness {
 	switch {
 	case n.optional.fitnessChecker != nil:
 		return n.fitness.evidence.Record(n.cfg.Clock.Now())
 	case n.isWitness() && n.optional.accessKeeper != nil: // Only its connections matter.
-		return &record.Fitness{Recent: true}
+		return &stored.Fitness{Recent: true}
 	}
 	return nil
 }

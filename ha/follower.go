@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -39,7 +40,7 @@ type follower struct {
 	promiseLeft func() time.Duration      // the remaining time of this node's promise not to vote
 	drain       func(ctx context.Context) // prepares the clients for a planned stop of the server
 	// reportCopy publishes a rewind or clone until the returned function is called.
-	reportCopy func(ctx context.Context, records record.Cluster, server pg.Status, data role.Data, why string) (end func())
+	reportCopy func(ctx context.Context, records Records, server pg.Status, data role.Data, why string) (end func())
 	// preservedRemedy tells an operator how to discard preserved data.
 	preservedRemedy string
 	// postponeCopy, if set, receives each command that would replace data, instead of copyData.
@@ -57,19 +58,19 @@ type follower struct {
 // followedTerm is the term of the leader that this node follows. Its ID is zero if there is no
 // leader, and in a standby cluster.
 type followedTerm struct {
-	record.Term
+	stored.Term
 
-	election record.FailoverState // the newest election
+	election stored.FailoverState // the newest election
 	system   string               // the cluster's system identifier
 }
 
 // noTerm returns the followedTerm of a node that has no leader to follow.
-func noTerm(records record.Cluster) followedTerm {
+func noTerm(records Records) followedTerm {
 	return followedTerm{election: records.Failover.Value, system: records.Initialize.Value}
 }
 
 // currentTerm returns the current term, or an error if there is none.
-func currentTerm(records record.Cluster) (term followedTerm, err error) {
+func currentTerm(records Records) (term followedTerm, err error) {
 	term = noTerm(records)
 	term.Term, err = records.InOffice()
 	return term, err
@@ -116,7 +117,7 @@ func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *
 		CanWait:         urgent && f.othersCanAck(v.records),
 		Chosen:          clusterstate.ChosenByOperator(v.records) == f.self() && !local.Copying,
 	}
-	if view.Own || state.Phase == record.PhaseWon {
+	if view.Own || state.Phase == stored.PhaseWon {
 		view.Winner = state.Winner.Node
 	}
 	plan := follow.Elect(view)
@@ -127,7 +128,7 @@ func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *
 // does not stream, so the node releases the lock quorum/members/<host>. It normally does so before
 // it votes, but postpones the release until after the election if clients are waiting. The node
 // remains a recorded member.
-func (f *follower) joinElection(ctx context.Context, plan follow.Plan, records record.Cluster, urgent bool) (won *Office, pause time.Duration, err error) {
+func (f *follower) joinElection(ctx context.Context, plan follow.Plan, records Records, urgent bool) (won *Office, pause time.Duration, err error) {
 	f.why = plan.Why
 	if plan.Action == follow.Depose {
 		return f.vote(ctx, records, shortPause)
@@ -172,7 +173,7 @@ func (f *follower) joinElection(ctx context.Context, plan follow.Plan, records r
 
 // vote runs one step of the Elector. It returns the pause argument, or zero if the next step can
 // run immediately.
-func (f *follower) vote(ctx context.Context, records record.Cluster, pause time.Duration) (*Office, time.Duration, error) {
+func (f *follower) vote(ctx context.Context, records Records, pause time.Duration) (*Office, time.Duration, error) {
 	out, err := f.elector.Step(ctx, records)
 	if out.Plan.Action == election.CastVote || out.Plan.Action == election.CatchUp {
 		f.server.clearUpstream() // the server may have been isolated
@@ -202,7 +203,7 @@ func (f *follower) noteOpenAccess(v observation) {
 
 // voteWithoutServer lets the Elector vote from the files once the server has failed to start several
 // times. The other nodes may need that vote although this node cannot be promoted.
-func (f *follower) voteWithoutServer(ctx context.Context, records record.Cluster) error {
+func (f *follower) voteWithoutServer(ctx context.Context, records Records) error {
 	if f.optional.fileReader == nil || f.server.starts.failed < immediateStarts {
 		return nil
 	}
@@ -665,7 +666,7 @@ func (f *follower) markConsistent() error {
 }
 
 // targets returns the running servers that this node may have to follow in the future.
-func (f *follower) targets(records record.Cluster, term followedTerm) []reach.Target {
+func (f *follower) targets(records Records, term followedTerm) []reach.Target {
 	var targets []reach.Target
 	for _, h := range records.Members {
 		if h.Name == f.cfg.Name || !slices.Contains(records.Alive, h.Name) {
@@ -835,7 +836,7 @@ func (f *follower) restoreReplayDelay(ctx context.Context, up pg.Upstream) error
 // othersCanAck reports whether enough other members are running to acknowledge commits. If so, a
 // former primary delays the start of its server. On a shared host, the start would slow down the
 // nodes that clients are waiting for.
-func (f *follower) othersCanAck(records record.Cluster) bool {
+func (f *follower) othersCanAck(records Records) bool {
 	recorded := records.Quorum.Value.Config
 	others := 0
 	for _, m := range recorded.Members {
@@ -847,13 +848,13 @@ func (f *follower) othersCanAck(records record.Cluster) bool {
 }
 
 // needed reports whether this node is a recorded member and commits are waiting for it.
-func (f *follower) needed(records record.Cluster) bool {
+func (f *follower) needed(records Records) bool {
 	return f.isRecordedIn(records.Quorum.Value.Config) && f.commitsWait(records)
 }
 
 // commitsWait reports whether fewer than k other members are streaming, according to the primary's
 // published status.
-func (f *follower) commitsWait(records record.Cluster) bool {
+func (f *follower) commitsWait(records Records) bool {
 	recorded := records.Quorum.Value.Config
 	published := records.Status.Value
 	if recorded.K == 0 {
@@ -870,7 +871,7 @@ func (f *follower) commitsWait(records record.Cluster) bool {
 
 // streamsInTerm reports whether a node's record shows that it is streaming in the given term, on
 // that term's timeline and with consistent data, and that it accepts connections.
-func streamsInTerm(published record.Member, term followedTerm) bool {
+func streamsInTerm(published stored.Member, term followedTerm) bool {
 	promisedTerm := published.Pledge
 	if promisedTerm != term.ID || published.Timeline != term.Timeline {
 		return false
@@ -891,7 +892,7 @@ func (s Settings) barredFromLeading() bool { return s.NoFailover || s.cascades()
 // chooseUpstream returns the node and server to stream from in a term. If the choice differs from
 // the configured source, the result named why gives the reason. If the returned server is the zero
 // value, the node must wait.
-func (f *follower) chooseUpstream(records record.Cluster, term followedTerm, streams bool) (to follow.Target, why string, err error) {
+func (f *follower) chooseUpstream(records Records, term followedTerm, streams bool) (to follow.Target, why string, err error) {
 	view := f.cascadeView(records, term, streams)
 	plan := cascade.Decide(view)
 	if source := &f.replica.Source; source.Usable != plan.Usable {
@@ -916,7 +917,7 @@ func (f *follower) chooseUpstream(records record.Cluster, term followedTerm, str
 }
 
 // cascadeView builds the input for cascade.Decide.
-func (f *follower) cascadeView(records record.Cluster, term followedTerm, streams bool) cascade.View {
+func (f *follower) cascadeView(records Records, term followedTerm, streams bool) cascade.View {
 	now := f.cfg.Clock.Now()
 	wanted := f.settings.Tags.ReplicateFrom
 	source := &f.replica.Source

@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -69,11 +70,11 @@ func TestVoterDoesNotResumeFollowing(t *testing.T) {
 func TestTargets(t *testing.T) {
 	t.Parallel()
 	f := &follower{env: &env{memory: &Memory{}, cfg: NodeConfig{Name: "a", Clock: clock.NewMock()}}}
-	records := record.Cluster{Alive: []string{"a", "b", "c"}}
+	records := Records{Alive: []string{"a", "b", "c"}}
 	for _, name := range []string{"a", "b", "c", "d"} {
-		member := record.Member{Format: 1, State: stateStreaming}
+		member := stored.Member{Format: 1, State: stateStreaming}
 		member.SetAddress(name, 5432)
-		records.Members = append(records.Members, record.Host{Name: name, Rec: record.Rec[record.Member]{Value: member}})
+		records.Members = append(records.Members, stored.Host{Name: name, Rec: record.Rec[stored.Member]{Value: member}})
 	}
 	targets := f.targets(records, followedTerm{Primary: "b"})
 	require.Len(t, targets, 2)
@@ -144,7 +145,7 @@ func TestPreservedDataIsReplacedWithoutCopyOnlyByConsent(t *testing.T) {
 		unsupervised := func(ctx context.Context, _ string) (context.Context, func()) { return ctx, func() {} }
 		f := &follower{env: e, server: &server{env: e, supervise: unsupervised}, preserved: "it is ahead", withoutCopy: withoutCopy}
 		c := copyCommand{facts: safeguard.Facts{Ordered: true, Data: safeguard.Data{Present: true}}}
-		may, err := f.mayDiscard(t.Context(), record.Cluster{}, follow.View{}, &c)
+		may, err := f.mayDiscard(t.Context(), Records{}, follow.View{}, &c)
 		require.NoError(t, err)
 		require.True(t, may)
 		require.ErrorIs(t, f.retain(t.Context(), c), want)

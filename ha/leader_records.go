@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -44,32 +45,32 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 	if err != nil {
 		return 0, err
 	}
-	term := record.Term{
+	term := stored.Term{
 		ID:       1,
 		Primary:  l.cfg.Name,
 		Timeline: timeline,
 		At:       l.cfg.Wall().UTC().Format(time.RFC3339),
-		Cause:    record.CauseCreated,
+		Cause:    stored.CauseCreated,
 		Origin:   nonce,
 	}
-	state := record.FailoverState{
-		Format:     record.Format,
+	state := stored.FailoverState{
+		Format:     stored.Format,
 		ID:         1,
 		Nonce:      nonce,
-		Phase:      record.PhaseTaken,
+		Phase:      stored.PhaseTaken,
 		Manager:    l.cfg.Name,
 		Electorate: []quorum.Member{self},
 		Winner:     self,
 		Reason:     "the cluster was created",
 	}
-	firstQuorum := record.Quorum{Format: record.Format, Version: 1, Nonce: nonce, Config: recorded}
+	firstQuorum := stored.Quorum{Format: stored.Format, Version: 1, Nonce: nonce, Config: recorded}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: l.keys.Initialize(), Value: []byte(disk.SystemID)},
-		{Key: l.keys.Quorum(), Value: record.Encode(firstQuorum)},
-		{Key: l.keys.FailoverState(), Value: record.Encode(state)},
-		{Key: l.keys.History(), Value: record.Encode(record.History{term})},
+		{Key: l.keys.Quorum(), Value: stored.Encode(firstQuorum)},
+		{Key: l.keys.FailoverState(), Value: stored.Encode(state)},
+		{Key: l.keys.History(), Value: stored.Encode(stored.History{term})},
 		{Key: l.keys.Timeline(), Value: []byte(term.Timeline.String())},
-		{Key: l.keys.CurrentPromotingHost(), Value: record.Encode(record.Promoting{Host: l.cfg.Name, Term: 1})},
+		{Key: l.keys.CurrentPromotingHost(), Value: stored.Encode(stored.Promoting{Host: l.cfg.Name, Term: 1})},
 	}}
 	for _, op := range txn.Then {
 		txn.If = append(txn.If, dcs.Guard{Key: op.Key, Absent: true})
@@ -154,7 +155,7 @@ func (l *leader) initData(ctx context.Context) error {
 
 // damagedRecords returns the names of the records that only the leader writes and that were
 // deleted, corrupted or reverted while this node has been the leader.
-func (l *leader) damagedRecords(records record.Cluster) []string {
+func (l *leader) damagedRecords(records Records) []string {
 	if records.Follows() || !l.leads(records.Leader) {
 		return nil
 	}
@@ -177,7 +178,7 @@ func (l *leader) knownRecords() clusterstate.LeaderState {
 }
 
 // repairRecords rewrites the leader's records that were deleted, corrupted or reverted.
-func (l *leader) repairRecords(ctx context.Context, records record.Cluster) error {
+func (l *leader) repairRecords(ctx context.Context, records Records) error {
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
@@ -202,7 +203,7 @@ func (l *leader) repairRecords(ctx context.Context, records record.Cluster) erro
 //
 // If these conditions are not met, proposeRebuild returns an error with the reason. An operator has
 // more options: declaring nodes lost, and rebuilding the records for a primary that is down.
-func (l *leader) proposeRebuild(records record.Cluster) (clusterstate.Rebuild, error) {
+func (l *leader) proposeRebuild(records Records) (clusterstate.Rebuild, error) {
 	leader := records.Leader
 	switch {
 	case l.memory.State().Maintenance:
@@ -234,7 +235,7 @@ func (l *leader) mayReacquire() bool {
 
 // rebuildRecords writes the rebuilt records. Afterward this node resumes its leadership, or another
 // node is elected.
-func (l *leader) rebuildRecords(ctx context.Context, records record.Cluster) error {
+func (l *leader) rebuildRecords(ctx context.Context, records Records) error {
 	p, err := l.proposeRebuild(records)
 	if err != nil {
 		return fmt.Errorf("could not rebuild the records: %w", err)
@@ -260,7 +261,7 @@ func (l *leader) rebuildRecords(ctx context.Context, records record.Cluster) err
 
 // abandonStaleTerm abandons a term that this node obtained from a stale store and in which it has
 // not accepted any client connections. The other nodes have the newer records.
-func (l *leader) abandonStaleTerm(ctx context.Context, records record.Cluster) error {
+func (l *leader) abandonStaleTerm(ctx context.Context, records Records) error {
 	if err := l.withdrawQuorum(ctx, records.Quorum); err != nil {
 		return err
 	}
@@ -276,7 +277,7 @@ func (l *leader) abandonStaleTerm(ctx context.Context, records record.Cluster) e
 // withdrawQuorum deletes the quorum record that this node wrote based on a stale store. No commit
 // was acknowledged under it, and it could be mistaken for a record that is newer than all of the
 // nodes' saved copies.
-func (l *leader) withdrawQuorum(ctx context.Context, written record.Rec[record.Quorum]) error {
+func (l *leader) withdrawQuorum(ctx context.Context, written record.Rec[stored.Quorum]) error {
 	if written.Value.Primary != l.self() {
 		return nil
 	}

@@ -3,8 +3,8 @@ package ha
 import (
 	"context"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -27,7 +27,7 @@ func (l *leader) saveShutdown(ctx context.Context) {
 
 // mayRestartAfter returns the value of role.View.MayRestart, given the recorded primary's last term
 // and the latest election.
-func (l *leader) mayRestartAfter(last record.Term, election record.FailoverState) bool {
+func (l *leader) mayRestartAfter(last stored.Term, election stored.FailoverState) bool {
 	shutdown := l.memory.State().Shutdown
 	// The first term has no nonce in the history.
 	sameNonce := last.Nonce == "" || last.Nonce == shutdown.Nonce
@@ -46,7 +46,7 @@ func (l *leader) mayRestartAfter(last record.Term, election record.FailoverState
 
 // resumeAfterShutdown starts a new term on the same timeline. The leader then starts the server as it
 // does after any planned stop.
-func (l *leader) resumeAfterShutdown(ctx context.Context, records record.Cluster) error {
+func (l *leader) resumeAfterShutdown(ctx context.Context, records Records) error {
 	bounded, cancel := timectx.With(ctx, l.cfg.Clock, 2*l.cfg.Timing.Request, "acquiring the leader lock")
 	defer cancel()
 	next, err := l.elector.Return(bounded, records)

@@ -5,8 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -15,8 +15,8 @@ func TestResumeAfterShutdown(t *testing.T) {
 	type situation struct {
 		local    LocalState
 		disk     pg.OnDisk
-		last     record.Term
-		election record.FailoverState
+		last     stored.Term
+		election stored.FailoverState
 		settings Settings
 	}
 	for name, change := range map[string]func(*situation){
@@ -33,8 +33,8 @@ func TestResumeAfterShutdown(t *testing.T) {
 	} {
 		s := situation{
 			disk:     pg.OnDisk{Clean: true, Timeline: 2, Checkpoint: 100},
-			last:     record.Term{ID: 3, Nonce: "n"},
-			election: record.FailoverState{ID: 4, Phase: record.PhaseFencing},
+			last:     stored.Term{ID: 3, Nonce: "n"},
+			election: stored.FailoverState{ID: 4, Phase: stored.PhaseFencing},
 		}
 		s.local.Shutdown = localstate.ShutdownOf(3, "n", s.disk)
 		change(&s)

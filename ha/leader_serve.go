@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -103,13 +104,13 @@ func (l *leader) prepareTracker(ctx context.Context, v observation) {
 
 // status builds the leader's part of the `status` record; the publisher adds the rest. The second
 // result is true if a member's request to discard its data cannot be answered yet.
-func (l *leader) status(records record.Cluster, server pg.Status) (status record.Status, open bool) {
+func (l *leader) status(records Records, server pg.Status) (status stored.Status, open bool) {
 	term := l.activeTerm
 	gate := "open"
 	if !server.GateOpen {
 		gate = "closed: " + l.why
 	}
-	status = record.Status{
+	status = stored.Status{
 		Term:          term.Term,
 		Gate:          gate,
 		Tracker:       term.tracking,
@@ -142,7 +143,7 @@ func (l *leader) newSpares() spares {
 }
 
 // quorumSeen builds the input of the quorum tracker.
-func (l *leader) quorumSeen(records record.Cluster) QuorumSeen {
+func (l *leader) quorumSeen(records Records) QuorumSeen {
 	seen := QuorumSeen{
 		Record:   records.Quorum.Value,
 		Revision: records.Quorum.Revision,
@@ -222,7 +223,7 @@ func (l *leader) noteQuorumStep(info QuorumStepInfo) {
 }
 
 // holdWidening is the tracker's holdWidening.
-func (l *leader) holdWidening(rec record.Quorum, inForce pg.SyncSetting) string {
+func (l *leader) holdWidening(rec stored.Quorum, inForce pg.SyncSetting) string {
 	term := l.activeTerm
 	if term == nil {
 		return "this node is not the leader"
@@ -243,7 +244,7 @@ type widening struct {
 // hold describes the nodes that must still save the quorum record rec on disk before its
 // synchronous setting may be applied, or returns "" if the setting may be applied. The limit
 // argument bounds the wait, so that a node that cannot write to its disk does not block commits.
-func (w *widening) hold(rec record.Quorum, missing []string, now time.Time, limit time.Duration) string {
+func (w *widening) hold(rec stored.Quorum, missing []string, now time.Time, limit time.Duration) string {
 	if w.version != rec.Version {
 		w.version = rec.Version
 		w.since = now
@@ -259,7 +260,7 @@ func (w *widening) hold(rec record.Quorum, missing []string, now time.Time, limi
 // Among the primary and the standbys in the current setting, k+1 nodes must have saved it, which is
 // the number of nodes that have each commit. Nodes that are down or do not publish their saved
 // version are not waited for, because their absence may be the reason for the weaker record.
-func nodesWithoutRecord(rec record.Quorum, inForce pg.SyncSetting, primary LocalState, others []record.Host) []string {
+func nodesWithoutRecord(rec stored.Quorum, inForce pg.SyncSetting, primary LocalState, others []stored.Host) []string {
 	knows := func(version uint64, nonce string) bool {
 		return version > rec.Version || version == rec.Version && nonce == rec.Nonce
 	}
@@ -292,7 +293,7 @@ func nodesWithoutRecord(rec record.Quorum, inForce pg.SyncSetting, primary Local
 }
 
 // switchoverPending reports whether this node is the leader and a switchover was requested.
-func (l *leader) switchoverPending(records record.Cluster) bool {
+func (l *leader) switchoverPending(records Records) bool {
 	return l.activeTerm != nil && !l.coordinator.Idle(records)
 }
 
@@ -371,7 +372,7 @@ func (l *leader) requestSwitchover(ctx context.Context, to string) error {
 	return nil
 }
 
-func (l *leader) switchoverSeen(records record.Cluster, server pg.Status) SwitchoverSeen {
+func (l *leader) switchoverSeen(records Records, server pg.Status) SwitchoverSeen {
 	seen := SwitchoverSeen{
 		Office: l.activeTerm.Office, Records: records, Server: server, Maintenance: l.memory.State().Maintenance,
 		DrainTimeout: l.settings.DrainTimeout,
@@ -386,7 +387,7 @@ func (l *leader) switchoverSeen(records record.Cluster, server pg.Status) Switch
 }
 
 // mayWaive reports whether the cluster is healthy enough to enable fast failover.
-func (l *leader) mayWaive(records record.Cluster, server pg.Status) bool {
+func (l *leader) mayWaive(records Records, server pg.Status) bool {
 	if l.optional.suspender == nil {
 		return false // the server must be suspended if the promises expire
 	}
@@ -402,7 +403,7 @@ func (l *leader) mayWaive(records record.Cluster, server pg.Status) bool {
 
 // waive enables fast failover. It waives the lease of the leader lock, which lets the members elect
 // another node as soon as they suspect this one.
-func (l *leader) waive(ctx context.Context, recorded record.Rec[record.Quorum]) error {
+func (l *leader) waive(ctx context.Context, recorded record.Rec[stored.Quorum]) error {
 	term := l.activeTerm
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
@@ -418,12 +419,12 @@ func (l *leader) waive(ctx context.Context, recorded record.Rec[record.Quorum]) 
 	// members could depose a primary that keeps serving clients.
 	return l.commitAsLeader(ctx, "quorum/waive", dcs.Txn{
 		If:   []dcs.Guard{recorded.Guard(l.keys.Quorum())},
-		Then: []dcs.Op{{Key: l.keys.Quorum(), Value: record.Encode(next)}},
+		Then: []dcs.Op{{Key: l.keys.Quorum(), Value: stored.Encode(next)}},
 	})
 }
 
 // members returns the current state of the recorded members.
-func (l *leader) members(records record.Cluster, server pg.Status) []lead.Member {
+func (l *leader) members(records Records, server pg.Status) []lead.Member {
 	var members []lead.Member
 	for _, m := range records.Quorum.Value.Members {
 		published, there := records.Member(m.Node)

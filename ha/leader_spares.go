@@ -10,17 +10,17 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // newQuestion returns the ID for a question: a member's request to the primary of a term for
-// permission to discard its data. The member publishes the ID as record.Member.Rejoin when it
+// permission to discard its data. The member publishes the ID as stored.Member.Rejoin when it
 // cannot follow that primary. The member's server must already be isolated, so that it cannot have
 // received any WAL position that the primary reads afterward. The primary responds with the same ID
-// in record.Status.Spared or Beside.
+// in stored.Status.Spared or Beside.
 func newQuestion(term uint64, random io.Reader) (string, error) {
 	nonce, err := defaults.Nonce(random)
 	return questionPrefix(term) + nonce, err
@@ -49,7 +49,7 @@ type spares struct {
 // sparesSeen is the input of [spares.Answer].
 type sparesSeen struct {
 	Office   Office
-	Records  record.Cluster
+	Records  Records
 	Server   pg.Status
 	Admitted bool // the server has accepted client connections in this term
 }
@@ -65,7 +65,7 @@ type discardRequest struct {
 }
 
 // Answer returns the members that may discard their data and those that should clone alongside it.
-// Both maps go from node name to question ID, as in record.Status. The third result is true if any
+// Both maps go from node name to question ID, as in stored.Status. The third result is true if any
 // member is still waiting for permission to discard its data.
 func (s *spares) Answer(v sparesSeen) (spared, beside map[string]string, open bool) {
 	if v.Admitted {
@@ -155,7 +155,7 @@ func (s *spares) isSpared(v sparesSeen, host string) bool {
 // isRebuilt reports whether a running node other than host is being rewound or re-cloned, or is
 // about to be.
 func (s *spares) isRebuilt(v sparesSeen, host string) bool {
-	return slices.ContainsFunc(v.Records.Members, func(m record.Host) bool {
+	return slices.ContainsFunc(v.Records.Members, func(m stored.Host) bool {
 		if m.Name == host || !slices.Contains(v.Records.Alive, m.Name) {
 			return false
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestSparesWaitOnlyForRunningMembers covers a primary whose commits wait for b, which has diverged,
@@ -17,7 +17,7 @@ func TestSparesWaitOnlyForRunningMembers(t *testing.T) {
 	t.Parallel()
 	var seen sparesSeen
 	seen.Records.Quorum.Value.Config = quorum.Config{Mode: quorum.ModeQuorum, Primary: testMember("a"), Members: []quorum.Member{testMember("b"), testMember("c")}, K: 1}
-	seen.Records.Members = []record.Host{{Name: "b"}, {Name: "c"}}
+	seen.Records.Members = []stored.Host{{Name: "b"}, {Name: "c"}}
 	seen.Records.Members[0].Value.Rejoin = "question"
 	spares := spares{Clock: clock.NewMock(), Patience: time.Minute}
 	_, beside, _ := spares.Answer(seen)

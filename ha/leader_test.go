@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -20,7 +21,7 @@ import (
 // primary.
 func TestOutage(t *testing.T) {
 	t.Parallel()
-	led := observation{records: record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}}}
+	led := observation{records: Records{Leader: stored.Lock{Holder: "a", Created: 1}}}
 	stopping := led
 	stopping.records.SwitchoverState.Value = record.SwitchoverStopping
 	elsewhere := stopping
@@ -111,12 +112,12 @@ func TestExitWhileServerIsStarting(t *testing.T) {
 
 func TestNodesWithoutRecord(t *testing.T) {
 	t.Parallel()
-	rec := record.Quorum{Version: 13, Nonce: "n", Primary: quorum.Member{Node: "a", Incarnation: "1"}}
+	rec := stored.Quorum{Version: 13, Nonce: "n", Primary: quorum.Member{Node: "a", Incarnation: "1"}}
 	primary := LocalState{SeenQuorum: 13, SeenQuorumNonce: "n"}
-	host := func(name, incarnation string, version uint64, nonce string) record.Host {
-		h := record.Host{
+	host := func(name, incarnation string, version uint64, nonce string) stored.Host {
+		h := stored.Host{
 			Name:  name,
-			Value: record.Member{Incarnation: incarnation, SeenQuorum: version, SeenQuorumNonce: nonce},
+			Value: stored.Member{Incarnation: incarnation, SeenQuorum: version, SeenQuorumNonce: nonce},
 		}
 		return h
 	}
@@ -125,19 +126,19 @@ func TestNodesWithoutRecord(t *testing.T) {
 	for name, test := range map[string]struct {
 		inForce pg.SyncSetting
 		primary LocalState
-		others  []record.Host
+		others  []stored.Host
 		want    []string
 	}{
-		"all":                             {inForce, primary, []record.Host{b, c, host("d", "1", 13, "n")}, nil},
-		"k+1 nodes":                       {inForce, primary, []record.Host{b, c, host("d", "1", 12, "n")}, nil},
-		"one too few":                     {inForce, primary, []record.Host{b, host("c", "1", 12, "n"), host("d", "1", 12, "n")}, []string{"c", "d"}},
-		"same version with another nonce": {inForce, primary, []record.Host{b, host("c", "1", 13, "x")}, []string{"c"}},
-		"nodes that are down":             {inForce, primary, []record.Host{b}, nil},
-		"another incarnation":             {inForce, primary, []record.Host{b, host("c", "2", 12, "n")}, nil},
-		"node that publishes no version":  {inForce, primary, []record.Host{b, host("c", "1", 0, "")}, nil},
-		"node not in the setting":         {inForce, primary, []record.Host{b, host("e", "1", 12, "n")}, nil},
-		"the primary itself":              {inForce, LocalState{SeenQuorum: 12}, []record.Host{b, c}, []string{"a"}},
-		"dummy names":                     {pg.SyncSetting{Method: pg.SyncFirst, K: 1, Names: []string{"pghad!adoption", "b.1"}}, primary, []record.Host{host("b", "1", 12, "n")}, []string{"b"}},
+		"all":                             {inForce, primary, []stored.Host{b, c, host("d", "1", 13, "n")}, nil},
+		"k+1 nodes":                       {inForce, primary, []stored.Host{b, c, host("d", "1", 12, "n")}, nil},
+		"one too few":                     {inForce, primary, []stored.Host{b, host("c", "1", 12, "n"), host("d", "1", 12, "n")}, []string{"c", "d"}},
+		"same version with another nonce": {inForce, primary, []stored.Host{b, host("c", "1", 13, "x")}, []string{"c"}},
+		"nodes that are down":             {inForce, primary, []stored.Host{b}, nil},
+		"another incarnation":             {inForce, primary, []stored.Host{b, host("c", "2", 12, "n")}, nil},
+		"node that publishes no version":  {inForce, primary, []stored.Host{b, host("c", "1", 0, "")}, nil},
+		"node not in the setting":         {inForce, primary, []stored.Host{b, host("e", "1", 12, "n")}, nil},
+		"the primary itself":              {inForce, LocalState{SeenQuorum: 12}, []stored.Host{b, c}, []string{"a"}},
+		"dummy names":                     {pg.SyncSetting{Method: pg.SyncFirst, K: 1, Names: []string{"pghad!adoption", "b.1"}}, primary, []stored.Host{host("b", "1", 12, "n")}, []string{"b"}},
 		"primary without standbys":        {pg.SyncSetting{}, primary, nil, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -153,7 +154,7 @@ func TestWideningWaitIsBounded(t *testing.T) {
 	t.Parallel()
 	began := time.Unix(1, 0)
 	var w widening
-	rec := record.Quorum{Version: 13}
+	rec := stored.Quorum{Version: 13}
 	require.Empty(t, w.hold(rec, nil, began, time.Second))
 	require.Equal(t, "waiting for b, c to save quorum version 13", w.hold(rec, []string{"b", "c"}, began.Add(999*time.Millisecond), time.Second))
 	require.True(t, w.waits)

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -30,14 +31,14 @@ type observer struct {
 	idleCache    idleCache
 	remembered   savedRevisions // revisions of the records that were last saved
 	savedText    string         // the encoded form of savedRecords; see saved
-	savedRecords record.Remembered
-	served       record.Committed // the newest position that this node has committed as the current leader
+	savedRecords stored.Remembered
+	served       stored.Committed // the newest position that this node has committed as the current leader
 	refusal      error            // why the node does not accept the records; see safeguard.Judge
 }
 
 // observation is a snapshot of the local server and of the records in the store.
 type observation struct {
-	records   record.Cluster
+	records   Records
 	storeErr  error
 	fromCache bool // the records came from the watch, not from a read; see idleCache
 	server    pg.Status
@@ -76,8 +77,12 @@ func (v observation) silent() bool {
 	return unknown && !v.server.Ended()
 }
 
+// Records holds all of a cluster's records, which are the input of the pieces. Its Summary method
+// returns a [record.Cluster]. The fields follow the layout of the store, and may change in any release.
+type Records = stored.Cluster
+
 // ReadRecords reads and decodes all of a cluster's records.
-func ReadRecords(ctx context.Context, store dcs.Store, keys record.Keys) (record.Cluster, error) {
+func ReadRecords(ctx context.Context, store dcs.Store, keys record.Keys) (Records, error) {
 	return clusterstate.Read(ctx, store, keys)
 }
 
@@ -138,7 +143,7 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 
 // committed returns the cluster's newest committed position, which the leader knows before it has
 // published it.
-func (o *observer) committed(records record.Cluster) record.Committed {
+func (o *observer) committed(records Records) stored.Committed {
 	published := records.Status.Value.Committed
 	if o.served.Term < published.Term || o.served.Term == published.Term && !o.served.Position.Covers(published.Position) {
 		return published
@@ -147,13 +152,13 @@ func (o *observer) committed(records record.Cluster) record.Committed {
 }
 
 // read reads and decodes all of the cluster's records.
-func (o *observer) read(ctx context.Context) (record.Cluster, error) {
+func (o *observer) read(ctx context.Context) (Records, error) {
 	ctx, cancel := o.request(ctx, "reading the store")
 	defer cancel()
 	asked := o.cfg.Clock.Now()
 	kvs, err := clusterstate.List(ctx, o.cfg.Store, o.keys)
 	if err != nil {
-		return record.Cluster{}, err
+		return Records{}, err
 	}
 	// The leader lock is exempt, because this node's server may still be running as the primary.
 	leasing.LockerOf(o.locker).ReleaseUnheld(kvs, o.keys.Leader())
@@ -189,7 +194,7 @@ func (o *observer) inRecovery(ctx context.Context) bool {
 // node. The acquisition belongs to this node if it is saved in the local state, or if the node
 // acquired the lock in a transaction whose response was lost. The node recognizes the second case
 // by the term's number and nonce, which it chose itself.
-func ownLock(records record.Cluster, local LocalState, name string) (localstate.OfficeMark, bool) {
+func ownLock(records Records, local LocalState, name string) (localstate.OfficeMark, bool) {
 	leader := records.Leader
 	state := records.Failover.Value
 	current := localstate.OfficeMark{Term: state.ID, Nonce: state.Nonce, Token: leader.Created}
@@ -201,7 +206,7 @@ func ownLock(records record.Cluster, local LocalState, name string) (localstate.
 	}
 	isPromisedTerm := state.ID == local.Pledge && state.Nonce == local.PledgeNonce
 	choseTerm := isPromisedTerm && local.PledgeOwn
-	return current, choseTerm && state.Phase == record.PhaseTaken
+	return current, choseTerm && state.Phase == stored.PhaseTaken
 }
 
 // idleCache lets an idle node observe the cluster without reading the store.
@@ -233,7 +238,7 @@ type idleCache struct {
 // watched is a snapshot of the cluster's keys. The news field is computed on demand.
 type watched struct {
 	kvs  []dcs.KV
-	news record.News
+	news stored.News
 	asOf time.Time // see dcs.Update
 }
 
@@ -309,7 +314,7 @@ func (o *observer) otherNodes() ([]Peer, bool) {
 // watchStore wakes the loop whenever the cluster's keys change, unless only WAL positions changed.
 // The watch is only a hint; the loop reads the store itself.
 func (o *observer) watchStore(ctx context.Context) {
-	var known record.News
+	var known stored.News
 	for update := range o.cfg.Store.Watch(ctx, o.keys.Prefix()) {
 		if update.Err != nil {
 			known = nil
@@ -347,13 +352,13 @@ type stateUpdate struct {
 	// that the cluster is not on.
 	diverged error
 	timeline pg.Timeline
-	election record.FailoverState // the latest election; it becomes the promised term
+	election stored.FailoverState // the latest election; it becomes the promised term
 
 	crashed bool // the server stopped as a primary without a shutdown checkpoint
 
 	trusted bool              // save the store's highest term and quorum version
 	read    savedRevisions    // revisions of the observed records
-	records record.Remembered // the records to save
+	records stored.Remembered // the records to save
 	text    string            // the encoded records, or "" if they are already saved
 }
 
@@ -400,7 +405,7 @@ func (o *observer) learn(v observation, leads bool) stateUpdate {
 	complete := len(now.Errs) == 0 && now.Quorum.Value.Version > 0 && now.Initialize.Exists()
 	if changed && complete {
 		update.records = o.recordsToSave(now)
-		update.text = string(record.Encode(update.records))
+		update.text = string(stored.Encode(update.records))
 	}
 	return update
 }
@@ -430,7 +435,7 @@ func (o *observer) rememberDoubts(ctx context.Context, v observation, crashed bo
 }
 
 // remember saves a stateUpdate, which was derived from the given records, in a single write.
-func (o *observer) remember(ctx context.Context, records record.Cluster, update stateUpdate) (err error) {
+func (o *observer) remember(ctx context.Context, records Records, update stateUpdate) (err error) {
 	incarnation := ""
 	if update.diverged != nil {
 		if incarnation, err = o.newIncarnation(ctx, update.diverged); err != nil {
@@ -457,7 +462,7 @@ func (o *observer) remember(ctx context.Context, records record.Cluster, update 
 
 // savedHistory returns the saved history if the store's history has changed since it was saved, and
 // nil otherwise.
-func (o *observer) savedHistory(records record.Cluster) record.History {
+func (o *observer) savedHistory(records Records) stored.History {
 	if records.History.Revision == o.remembered.history {
 		return nil
 	}
@@ -466,11 +471,11 @@ func (o *observer) savedHistory(records record.Cluster) record.History {
 
 // saved returns the records that this node has saved, or zero if there are none. The caller must
 // not modify the result.
-func (o *observer) saved() record.Remembered {
+func (o *observer) saved() stored.Remembered {
 	if text := o.memory.State().Remembered; text != o.savedText {
-		kept, err := record.Decode[record.Remembered]("remembered", []byte(text))
+		kept, err := stored.Decode[stored.Remembered]("remembered", []byte(text))
 		if err != nil {
-			kept = record.Remembered{}
+			kept = stored.Remembered{}
 		}
 		o.savedText = text
 		o.savedRecords = kept
@@ -488,8 +493,8 @@ type savedRevisions struct{ failover, quorum, history, initialize, config dcs.Re
 
 // recordsToSave returns the records that are needed to rebuild the store. Election reports are
 // omitted because they are only informational.
-func (o *observer) recordsToSave(records record.Cluster) record.Remembered {
-	kept := record.Remembered{
+func (o *observer) recordsToSave(records Records) stored.Remembered {
+	kept := stored.Remembered{
 		SystemID: records.Initialize.Value, Term: records.Failover.Value.ID, TermNonce: records.Failover.Value.Nonce,
 		Quorum: records.Quorum.Value, History: slices.Clone(records.History.Value),
 	}
@@ -498,7 +503,7 @@ func (o *observer) recordsToSave(records record.Cluster) record.Remembered {
 		kept.History[i].Report = nil
 	}
 	if config := records.Config.Value; config.Version > 0 {
-		config.Pause = false // not saved; see record.Cluster.ShowsPause
+		config.Pause = false // not saved; see Records.ShowsPause
 		kept.Config = &config
 	} else {
 		kept.Config = o.saved().Config // the record was deleted or corrupted
@@ -508,7 +513,7 @@ func (o *observer) recordsToSave(records record.Cluster) record.Remembered {
 
 // recordsToPublish returns this node's saved records while the store is stale, and nil
 // otherwise. The system argument is the value of the `initialize` record.
-func (o *observer) recordsToPublish(staleReason, system string) *record.Remembered {
+func (o *observer) recordsToPublish(staleReason, system string) *stored.Remembered {
 	local := o.memory.State()
 	belongsToCluster := local.SystemID != "" && !local.Creating
 	why := staleReason
@@ -518,7 +523,7 @@ func (o *observer) recordsToPublish(staleReason, system string) *record.Remember
 	if why == "" || local.Remembered == "" {
 		return nil
 	}
-	kept, err := record.Decode[record.Remembered]("remembered", []byte(local.Remembered))
+	kept, err := stored.Decode[stored.Remembered]("remembered", []byte(local.Remembered))
 	if err != nil {
 		return nil // the status still reports that the store is stale
 	}
@@ -580,7 +585,7 @@ func (o *observer) hasUnfinishedPromotion() bool {
 }
 
 // awaitsPromotion reports whether a term starts a timeline whose switch point is not recorded yet.
-func awaitsPromotion(term record.Term) bool {
+func awaitsPromotion(term stored.Term) bool {
 	startsTimeline := term.Parent != 0
 	switchRecorded := term.SwitchAt != 0
 	return startsTimeline && !switchRecorded
@@ -590,7 +595,7 @@ func awaitsPromotion(term record.Term) bool {
 // timeline on which this node was never the leader. It returns the timeline and an explanation,
 // which is "" if that is not the case. The node's saved history is sufficient for this check,
 // because the node saves its own terms before it promotes the server.
-func promotedByHand(server pg.Status, disk pg.OnDisk, history record.History, name string, local LocalState) (pg.Timeline, string) {
+func promotedByHand(server pg.Status, disk pg.OnDisk, history stored.History, name string, local LocalState) (pg.Timeline, string) {
 	stoppedAsPrimary := server.Ended() && !disk.Standby && disk.Timeline != 0
 	switch {
 	case len(history) == 0:
@@ -605,7 +610,7 @@ func promotedByHand(server pg.Status, disk pg.OnDisk, history record.History, na
 // controlFileMayLag reports whether the control file may still show the timeline from before this
 // node's own promotion. It does so until the first checkpoint has finished. If that were taken for
 // a manual promotion, the quorum would lose this copy of the data.
-func controlFileMayLag(disk pg.OnDisk, history record.History, name string, local LocalState) bool {
+func controlFileMayLag(disk pg.OnDisk, history stored.History, name string, local LocalState) bool {
 	if local.Office.Term == 0 {
 		return false
 	}
@@ -615,7 +620,7 @@ func controlFileMayLag(disk pg.OnDisk, history record.History, name string, loca
 	// A primary also promises later terms while it keeps running, in order to resume its
 	// leadership. Its data returns to an earlier timeline only after it has promised the term of
 	// another primary.
-	var promised record.Term
+	var promised stored.Term
 	for _, term := range history {
 		if term.ID <= local.Pledge {
 			promised = term
@@ -630,7 +635,7 @@ func controlFileMayLag(disk pg.OnDisk, history record.History, name string, loca
 // timeline based on a stale store, and the records were then rebuilt without it. Another promotion
 // has reused or will reuse the same timeline ID. The at argument is the data's timeline, or 0 if it
 // is unknown.
-func (o *observer) onLostBranch(records record.Cluster, at pg.Timeline) (pg.Timeline, error) {
+func (o *observer) onLostBranch(records Records, at pg.Timeline) (pg.Timeline, error) {
 	lost := o.savedHistory(records).Lost(records.History.Value)
 	if lost == 0 || at != 0 && at < lost {
 		return 0, nil

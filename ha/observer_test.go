@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -55,9 +56,9 @@ func TestObservingWritesNothing(t *testing.T) {
 	txn := dcs.Txn{}
 	for key, value := range map[string][]byte{
 		keys.Initialize():    []byte("7300"),
-		keys.Quorum():        record.Encode(record.Quorum{Format: 1, Version: 13, Nonce: "q", Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{b}, K: 1}),
-		keys.FailoverState(): record.Encode(record.FailoverState{Format: 1, ID: 8, Nonce: "e", Phase: record.PhaseTaken, Winner: a}),
-		keys.History():       record.Encode(record.History{{ID: 8, Primary: "a", Timeline: 4}}),
+		keys.Quorum():        stored.Encode(stored.Quorum{Format: 1, Version: 13, Nonce: "q", Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{b}, K: 1}),
+		keys.FailoverState(): stored.Encode(stored.FailoverState{Format: 1, ID: 8, Nonce: "e", Phase: stored.PhaseTaken, Winner: a}),
+		keys.History():       stored.Encode(stored.History{{ID: 8, Primary: "a", Timeline: 4}}),
 	} {
 		txn.Then = append(txn.Then, dcs.Op{Key: key, Value: value})
 	}
@@ -69,7 +70,7 @@ func TestObservingWritesNothing(t *testing.T) {
 	require.NoError(t, err)
 	server := statusOnlyServer{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 5}}
 	o := &observer{env: &env{keys: keys, memory: local, locker: idleLocker(t), cfg: NodeConfig{
-		Name: "b", Store: store, Postgres: server, Reader: record.NewReader(keys), Clock: clock.New(), Timing: Timing{}.Defaults(),
+		Name: "b", Store: store, Postgres: server, Reader: stored.NewReader(keys), Clock: clock.New(), Timing: Timing{}.Defaults(),
 		Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),
 	}}}
 
@@ -120,7 +121,7 @@ func TestIdleNodeReportsCurrentRecords(t *testing.T) {
 	local, err := OpenMemory(&stateInMemory{})
 	require.NoError(t, err)
 	o := &observer{env: &env{keys: keys, memory: local, locker: idleLocker(t), cfg: NodeConfig{
-		Name: "b", Store: memory.New(memory.Config{Clock: now}).Client("b"), Reader: record.NewReader(keys),
+		Name: "b", Store: memory.New(memory.Config{Clock: now}).Client("b"), Reader: stored.NewReader(keys),
 		Postgres: statusOnlyServer{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive}},
 		Clock:    now, Timing: timing, Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),
 	}}}
@@ -137,25 +138,25 @@ func TestIdleNodeReportsCurrentRecords(t *testing.T) {
 
 func TestLaggingControlFileIsNoManualPromotion(t *testing.T) {
 	t.Parallel()
-	created := record.Term{ID: 1, Primary: "a", Timeline: 1}
-	promoting := record.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1}
-	promoted := record.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1, SwitchAt: 100}
-	resumed := record.Term{ID: 3, Primary: "b", Timeline: 2}
-	replaced := record.Term{ID: 3, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 200}
-	later := record.Term{ID: 4, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 200}
+	created := stored.Term{ID: 1, Primary: "a", Timeline: 1}
+	promoting := stored.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1}
+	promoted := stored.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1, SwitchAt: 100}
+	resumed := stored.Term{ID: 3, Primary: "b", Timeline: 2}
+	replaced := stored.Term{ID: 3, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 200}
+	later := stored.Term{ID: 4, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 200}
 	for name, c := range map[string]struct {
-		history     record.History
+		history     stored.History
 		promised    uint64
 		controlFile pg.Timeline
 		byHand      bool
 	}{
-		"stopped during its promotion":     {record.History{created, promoting}, 2, 1, false},
-		"resumed its leadership":           {record.History{created, promoted, resumed}, 3, 1, false},
-		"tried to resume its leadership":   {record.History{created, promoted}, 3, 1, false},
-		"was replaced after it resumed":    {record.History{created, promoted, resumed, later}, 3, 1, false},
-		"voted instead of being promoted":  {record.History{created, promoting}, 3, 1, true},
-		"may have been rewound since":      {record.History{created, promoted, replaced}, 3, 1, true},
-		"is on a timeline that nobody led": {record.History{created, promoted, resumed}, 3, 4, true},
+		"stopped during its promotion":     {stored.History{created, promoting}, 2, 1, false},
+		"resumed its leadership":           {stored.History{created, promoted, resumed}, 3, 1, false},
+		"tried to resume its leadership":   {stored.History{created, promoted}, 3, 1, false},
+		"was replaced after it resumed":    {stored.History{created, promoted, resumed, later}, 3, 1, false},
+		"voted instead of being promoted":  {stored.History{created, promoting}, 3, 1, true},
+		"may have been rewound since":      {stored.History{created, promoted, replaced}, 3, 1, true},
+		"is on a timeline that nobody led": {stored.History{created, promoted, resumed}, 3, 4, true},
 	} {
 		server := pg.Status{Process: pg.ProcessStopped}
 		local := LocalState{Office: localstate.OfficeMark{Term: 2}, Pledge: c.promised}
@@ -163,7 +164,7 @@ func TestLaggingControlFileIsNoManualPromotion(t *testing.T) {
 		require.Equal(t, c.byHand, why != "", name)
 	}
 
-	history := record.History{created, promoted, resumed}
+	history := stored.History{created, promoted, resumed}
 	led := LocalState{Office: localstate.OfficeMark{Term: 2}, Pledge: 3}
 	require.False(t, controlFileMayLag(pg.OnDisk{Timeline: 1, Clean: true}, history, "b", led), "a shutdown checkpoint updates the file")
 	require.False(t, controlFileMayLag(pg.OnDisk{Timeline: 1}, history, "b", LocalState{}), "this data has never led")

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -84,9 +85,9 @@ func (p *publisher) openSession(ctx context.Context) error {
 }
 
 // ownsRecord reports whether members/<host> belongs to this agent's session.
-func (p *publisher) ownsRecord(records record.Cluster) bool {
+func (p *publisher) ownsRecord(records Records) bool {
 	session := leasing.LockerOf(p.locker).InForce()
-	return slices.ContainsFunc(records.Members, func(h record.Host) bool {
+	return slices.ContainsFunc(records.Members, func(h stored.Host) bool {
 		return h.Name == p.cfg.Name && h.Session == session
 	})
 }
@@ -107,13 +108,13 @@ func (p *publisher) publishMember(ctx context.Context, view publish.View) error 
 }
 
 // publishAsLeader writes the leader's records if an update is due. See publish.State.Lead.
-func (p *publisher) publishAsLeader(ctx context.Context, view publish.View, status record.Status, timeline pg.Timeline, commit commit) error {
+func (p *publisher) publishAsLeader(ctx context.Context, view publish.View, status stored.Status, timeline pg.Timeline, commit commit) error {
 	return p.write(ctx, p.published.Lead(view, status, timeline), commit)
 }
 
 // updatePatroniRecords updates the records that only Patroni's tools read. No node depends on them,
 // so a failed write is simply retried in the next reconcile step.
-func (p *publisher) updatePatroniRecords(ctx context.Context, now record.Cluster, commit commit) {
+func (p *publisher) updatePatroniRecords(ctx context.Context, now Records, commit commit) {
 	if len(now.Errs) > 0 {
 		return
 	}
@@ -192,7 +193,7 @@ func (p *publisher) releaseMemberLock(ctx context.Context) {
 
 // updateSyncLock holds sync_replica while this incarnation is the synchronous standby in sync mode.
 // The lock is only informational.
-func (p *publisher) updateSyncLock(ctx context.Context, recorded quorum.Config, current record.Lock) {
+func (p *publisher) updateSyncLock(ctx context.Context, recorded quorum.Config, current stored.Lock) {
 	switch {
 	case recorded.Mode != quorum.ModeSync || len(recorded.Members) != 1 || recorded.Members[0] != p.self():
 		p.drop(ctx, &p.syncReplica)
@@ -207,9 +208,9 @@ func (n *Node) publishView(v observation) publish.View {
 	local := n.memory.State()
 	following := n.server.following
 	maintenance := n.leader.inMaintenance(v.server)
-	own := record.Member{
+	own := stored.Member{
 		APIURL:          n.cfg.APIURL,
-		Format:          record.Format,
+		Format:          stored.Format,
 		Version:         n.cfg.Version,
 		Place:           n.cfg.Place,
 		TTL:             record.Duration(n.cfg.Timing.TTL),

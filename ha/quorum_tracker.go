@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
@@ -57,7 +58,7 @@ type Replica struct {
 
 // QuorumSeen is the state of the quorum in the store, as read for the current step.
 type QuorumSeen struct {
-	Record   record.Quorum
+	Record   stored.Quorum
 	Revision dcs.Revision // the revision of Record
 	Replicas []Replica
 	// Removed lists nodes that will not return. Their members are removed without waiting for
@@ -101,7 +102,7 @@ type QuorumStepInfo struct {
 
 // QuorumReport describes what a QuorumTracker observed and did.
 type QuorumReport struct {
-	Recorded record.Quorum  // as of the last write
+	Recorded stored.Quorum  // as of the last write
 	Revision dcs.Revision   // the revision of Recorded
 	InForce  pg.SyncSetting // the setting as last seen by a new session
 	Done     []quorum.Step  // the completed steps, in order
@@ -125,7 +126,7 @@ type QuorumTracker struct {
 	cfg QuorumTrackerConfig
 	// holdWidening, if not nil, can delay relaxing the current synchronous setting (inForce) to
 	// match the quorum record (rec). It returns the reason for the delay, or "" to proceed.
-	holdWidening func(rec record.Quorum, inForce pg.SyncSetting) string
+	holdWidening func(rec stored.Quorum, inForce pg.SyncSetting) string
 	connected    bool   // an Instance uses the tracker
 	steps        uint64 // the number of calls of Step
 
@@ -207,7 +208,7 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 	if err != nil {
 		return QuorumSeen{}, fmt.Errorf("could not read the quorum record: %w", err)
 	}
-	rec, err := record.Decode[record.Quorum](key, kv.Value)
+	rec, err := stored.Decode[stored.Quorum](key, kv.Value)
 	if err != nil {
 		return QuorumSeen{}, err
 	}
@@ -439,7 +440,7 @@ func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.
 	key := t.cfg.Keys.Quorum()
 	rev, err := t.cfg.Store.Commit(ctx, dcs.Txn{
 		If:   []dcs.Guard{dcs.At(key, t.seen.Revision), lock.Guard()},
-		Then: []dcs.Op{{Key: key, Value: record.Encode(rec)}},
+		Then: []dcs.Op{{Key: key, Value: stored.Encode(rec)}},
 	})
 	if err != nil {
 		// Neither outcome may be assumed. With the wrong guess, the setting could require fewer

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -184,7 +185,7 @@ func newTrackerRig(t *testing.T, server *syncServer, first quorum.Config) *track
 	token, err := dcs.Put(t.Context(), r.store, keys.Leader(), []byte("a"))
 	require.NoError(t, err)
 	r.fence = &testFence{key: keys.Leader(), token: token}
-	_, err = dcs.Put(t.Context(), r.store, keys.Quorum(), record.Encode(record.Quorum{Format: 1, Version: 1, Nonce: "n", Config: first}))
+	_, err = dcs.Put(t.Context(), r.store, keys.Quorum(), stored.Encode(stored.Quorum{Format: 1, Version: 1, Nonce: "n", Config: first}))
 	require.NoError(t, err)
 	r.cfg = ha.QuorumTrackerConfig{
 		Store: r.store, Keys: keys, Postgres: server, Self: member("a.1"),
@@ -520,7 +521,7 @@ func TestQuorumTrackerRefusesOtherServers(t *testing.T) {
 		r := newTrackerRig(t, newSyncServer(), alone())
 		_, err := r.tracker.Step(t.Context(), r.fence, ha.QuorumSeen{})
 		require.ErrorIs(t, err, ha.ErrNoQuorumRecord)
-		other := record.Quorum{Mode: quorum.ModeQuorum, Primary: member("b.1")}
+		other := stored.Quorum{Mode: quorum.ModeQuorum, Primary: member("b.1")}
 		_, err = r.tracker.Step(t.Context(), r.fence, ha.QuorumSeen{Record: other, Revision: 7})
 		require.ErrorIs(t, err, ha.ErrNotRecordedPrimary)
 		require.Empty(t, r.steps)

@@ -87,7 +87,7 @@ func (n *Node) CancelRestart(ctx context.Context) error {
 // The node then continues to replicate as before.
 //
 // It also overrides the preservation of data that may hold commits that the primary lacks (see
-// record.Member.Preserved), and keeps that data if the controller is a pg.Retainer. If there is no
+// stored.Member.Preserved), and keeps that data if the controller is a pg.Retainer. If there is no
 // room for that, the error wraps both admin.ErrRefused and pg.ErrDiskFull.
 func (n *Node) Reinitialize(ctx context.Context, req ReinitializeRequest) error {
 	return n.requests.submit(ctx, &operatorRequest{Copy: true, reclone: req}, n.notify)

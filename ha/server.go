@@ -269,7 +269,7 @@ type slotManager struct {
 
 // update updates the slots if an update is due. A slot that cannot be created now is retried
 // after the next observation. The upstream argument is the node that the server streams from, or "".
-func (k *slotManager) update(ctx context.Context, records record.Cluster, server pg.Status, upstream string) {
+func (k *slotManager) update(ctx context.Context, records Records, server pg.Status, upstream string) {
 	if k.isWitness() || server.NoSessions { // for a witness, see keepWAL
 		return
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -115,7 +116,7 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 func (s *standbyCluster) resign(ctx context.Context) { s.drop(ctx, &s.lease) }
 
 // view builds the decision input for package standby.
-func (s *standbyCluster) view(records record.Cluster, server pg.Status) standby.View {
+func (s *standbyCluster) view(records Records, server pg.Status) standby.View {
 	leader := records.StandbyLeader
 	asked := records.Switchover.Value
 	state := records.SwitchoverState.Value
@@ -160,7 +161,7 @@ func (s *standbyCluster) publish(ctx context.Context, view publish.View) error {
 	view.Server.Flushed = holds.LSN // the lag of the other nodes is measured against this position
 	source := s.source.report(view.Server, s.follower.replica.Stream.Trouble)
 	committed, peak := s.positions(ctx, view.Server, view.Records.Status.Value, source)
-	status := record.Status{
+	status := stored.Status{
 		Committed:  committed,
 		Peak:       peak,
 		Term:       view.Records.Failover.Value.ID,
@@ -178,7 +179,7 @@ func (s *standbyCluster) publish(ctx context.Context, view publish.View) error {
 
 // positions returns the committed position and the peak that the standby leader publishes. It keeps
 // the values in the last status until it knows better.
-func (s *standbyCluster) positions(ctx context.Context, server pg.Status, last record.Status, source *record.Source) (record.Committed, record.Peak) {
+func (s *standbyCluster) positions(ctx context.Context, server pg.Status, last stored.Status, source *record.Source) (stored.Committed, stored.Peak) {
 	committed := last.Committed
 	peak := last.Peak
 	fromPrimary := source.Streams && source.Primary && s.follower.replica.Verified(server)
@@ -188,7 +189,7 @@ func (s *standbyCluster) positions(ctx context.Context, server pg.Status, last r
 		s.confirmation.Note(server, s.source.asked, s.cfg.Timing.TTL)
 		committed = cmp.Or(s.committedAt(ctx, 0, s.confirmation.Position).Record(), committed)
 	}
-	own := record.Peak{Member: s.self(), Position: server.Held()}
+	own := stored.Peak{Member: s.self(), Position: server.Held()}
 	if fromPrimary && source.Lag == 0 || own.Position.Compare(peak.Position) >= 0 {
 		peak = own
 	}
@@ -215,7 +216,7 @@ func (s *standbyCluster) commit(ctx context.Context, effect string, txn dcs.Txn)
 }
 
 // handOver releases the standby leader lock for the target of a switchover.
-func (s *standbyCluster) handOver(ctx context.Context, now record.Cluster) error {
+func (s *standbyCluster) handOver(ctx context.Context, now Records) error {
 	err := s.endSwitchover(ctx, now, record.SwitchoverCommitted, "", leasing.Deletions(s.keys.StandbyLeader())...)
 	if !errors.Is(err, dcs.ErrConflict) { // the write may have been applied
 		s.resign(ctx)
@@ -224,7 +225,7 @@ func (s *standbyCluster) handOver(ctx context.Context, now record.Cluster) error
 }
 
 // endSwitchover records the phase with which this node's part of the switchover ends.
-func (s *standbyCluster) endSwitchover(ctx context.Context, now record.Cluster, phase record.SwitchoverPhase, reason string, more ...dcs.Op) error {
+func (s *standbyCluster) endSwitchover(ctx context.Context, now Records, phase record.SwitchoverPhase, reason string, more ...dcs.Op) error {
 	keys := s.keys
 	asked := now.Switchover.Value
 	asked.Reason = reason
@@ -233,15 +234,15 @@ func (s *standbyCluster) endSwitchover(ctx context.Context, now record.Cluster, 
 		If: []dcs.Guard{now.SwitchoverState.Guard(keys.SwitchoverState()), now.Switchover.Guard(keys.SwitchoverMaster())},
 		Then: append([]dcs.Op{
 			{Key: keys.SwitchoverState(), Value: []byte(phase)},
-			{Key: keys.SwitchoverMaster(), Value: record.Encode(asked)},
+			{Key: keys.SwitchoverMaster(), Value: stored.Encode(asked)},
 		}, more...),
 	})
 }
 
-// downstream returns the value of record.Status.Downstream for a standby leader. A node that is
+// downstream returns the value of stored.Status.Downstream for a standby leader. A node that is
 // ahead of its upstream cannot stream, and a node gets further WAL only from the standby leader, so
 // a node stays on the list until another node becomes the leader.
-func downstream(leader string, now record.Cluster, senders []pg.Walsender) []string {
+func downstream(leader string, now Records, senders []pg.Walsender) []string {
 	var nodes []string
 	if last := now.Status.Value; last.Leader == leader {
 		nodes = slices.Clone(last.Downstream)
@@ -270,11 +271,11 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 		return 0, err
 	}
 	keys := s.keys
-	none := record.Quorum{Mode: s.cfg.Mode}
-	created := record.Standby{Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: s.cfg.Name}
+	none := stored.Quorum{Mode: s.cfg.Mode}
+	created := stored.Standby{Since: s.cfg.Wall().UTC().Format(time.RFC3339), By: s.cfg.Name}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: keys.Initialize(), Value: []byte(source.Remote.SystemID)},
-		{Key: keys.Quorum(), Value: record.Encode(none.Follow(nonce, created))},
+		{Key: keys.Quorum(), Value: stored.Encode(none.Follow(nonce, created))},
 	}}
 	for _, key := range []string{keys.Initialize(), keys.Quorum(), keys.FailoverState(), keys.History(), keys.Leader()} {
 		txn.If = append(txn.If, dcs.Guard{Key: key, Absent: true})
@@ -300,7 +301,7 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 var errDemoted = errors.New("the cluster is being demoted to a standby cluster")
 
 // demotionView builds the decision input for an operator's request to demote the cluster.
-func (l *leader) demotionView(records record.Cluster, server pg.Status) standby.Demoting {
+func (l *leader) demotionView(records Records, server pg.Status) standby.Demoting {
 	asked := records.Demotion.Value
 	return standby.Demoting{
 		ID:            asked.ID,
@@ -316,7 +317,7 @@ func (l *leader) demotionView(records record.Cluster, server pg.Status) standby.
 
 // demote executes the plans of package standby that turn the cluster into a standby cluster. It
 // returns false if the node should continue with its regular work as the leader.
-func (l *leader) demote(ctx context.Context, view standby.Demoting, records record.Cluster, drain func(context.Context)) (done bool, pause time.Duration, err error) {
+func (l *leader) demote(ctx context.Context, view standby.Demoting, records Records, drain func(context.Context)) (done bool, pause time.Duration, err error) {
 	for {
 		plan := l.demotion.Demote(view)
 		switch plan.Action {
@@ -369,16 +370,16 @@ func (l *leader) ship(ctx context.Context, system, to string) (pg.Status, pg.Pos
 
 // recordDemotion converts the records to those of a standby cluster. The shipped argument is the
 // position that the other cluster has confirmed, or zero if the operator has allowed a loss.
-func (l *leader) recordDemotion(ctx context.Context, now record.Cluster, shipped pg.Position) error {
+func (l *leader) recordDemotion(ctx context.Context, now Records, shipped pg.Position) error {
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
 		return err
 	}
 	keys := l.keys
-	next := now.Quorum.Value.Follow(nonce, record.Standby{
+	next := now.Quorum.Value.Follow(nonce, stored.Standby{
 		Since:   l.cfg.Wall().UTC().Format(time.RFC3339),
 		By:      now.Demotion.Value.By,
-		Origin:  record.Origin(now.History.Value, now.Quorum.Value),
+		Origin:  stored.Origin(now.History.Value, now.Quorum.Value),
 		End:     cmp.Or(shipped, l.observer.committed(now).Position),
 		Shipped: shipped != pg.Position{},
 	})
@@ -388,7 +389,7 @@ func (l *leader) recordDemotion(ctx context.Context, now record.Cluster, shipped
 			now.Promoting.Guard(keys.CurrentPromotingHost()), now.Demotion.Guard(keys.Demotion()),
 		},
 		Then: []dcs.Op{
-			{Key: keys.Quorum(), Value: record.Encode(next)},
+			{Key: keys.Quorum(), Value: stored.Encode(next)},
 			{Key: keys.History()},
 			{Key: keys.CurrentPromotingHost()},
 			{Key: keys.Demotion()},
@@ -397,13 +398,13 @@ func (l *leader) recordDemotion(ctx context.Context, now record.Cluster, shipped
 }
 
 // refuseDemotion records the reason for refusing the operator's request.
-func (l *leader) refuseDemotion(ctx context.Context, asked record.Rec[record.Demotion], why string) error {
+func (l *leader) refuseDemotion(ctx context.Context, asked record.Rec[stored.Demotion], why string) error {
 	l.cfg.Logger.WarnContext(ctx, "refusing to demote the cluster to a standby cluster", "reason", why)
 	answer := asked.Value
 	answer.Refused = why
 	return l.commitAsLeader(ctx, "standby/refuse", dcs.Txn{
 		If:   []dcs.Guard{asked.Guard(l.keys.Demotion())},
-		Then: []dcs.Op{{Key: l.keys.Demotion(), Value: record.Encode(answer)}},
+		Then: []dcs.Op{{Key: l.keys.Demotion(), Value: stored.Encode(answer)}},
 	})
 }
 

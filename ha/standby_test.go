@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -46,6 +47,6 @@ func TestPeakIncludesReceivedWAL(t *testing.T) {
 	t.Parallel()
 	cluster := &standbyCluster{env: &env{memory: &Memory{}}}
 	server := pg.Status{Role: pg.RoleStandby, Timeline: 2, Replayed: 100, Received: 200, ReceivedValid: true}
-	_, peak := cluster.positions(t.Context(), server, record.Status{}, &record.Source{})
+	_, peak := cluster.positions(t.Context(), server, stored.Status{}, &record.Source{})
 	require.Equal(t, pg.Position{Timeline: 2, LSN: 200}, peak.Position)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
@@ -39,7 +40,7 @@ type NodeStatus struct {
 	Until    time.Time
 	Recorded quorum.Config
 	Version  uint64 // the version of the recorded quorum
-	Election record.FailoverState
+	Election stored.FailoverState
 	Upstream pg.Upstream
 	Member   bool   // the node holds quorum/members/<host>
 	Tracker  string // the quorum tracker's last action or reason for waiting
@@ -70,9 +71,9 @@ type NodeStatus struct {
 	// Diverged is true if the node is preserved or a stray, so that its data may differ from the
 	// cluster's. See docs/runbooks.md.
 	Diverged bool
-	// ReplayStopped is as in record.Member.
+	// ReplayStopped is as in stored.Member.
 	ReplayStopped string
-	// CollationProblem is as in record.Fitness.
+	// CollationProblem is as in stored.Fitness.
 	CollationProblem string
 	// Witness is true if the node stores only WAL, so that its server accepts no clients.
 	Witness bool
@@ -84,7 +85,7 @@ type NodeStatus struct {
 	// Records contains the cluster's records as of ReadAt. ReadAt is the time, by the node's clock,
 	// at which the store last returned or confirmed them. Responses from a stale store are ignored,
 	// so Records is nil until the node has read a current store. The caller must not modify it.
-	Records *record.Cluster
+	Records *Records
 	ReadAt  time.Time
 }
 
@@ -241,7 +242,7 @@ const (
 // reportCopy publishes that a rewind or clone is starting, and then publishes and logs its progress
 // in a goroutine until the returned end function is called. The copy blocks the reconcile loop in
 // the meantime, possibly for hours, so the goroutine has exclusive use of the loop's state.
-func (n *Node) reportCopy(ctx context.Context, records record.Cluster, server pg.Status, data role.Data, why string) (end func()) {
+func (n *Node) reportCopy(ctx context.Context, records Records, server pg.Status, data role.Data, why string) (end func()) {
 	v := observation{records: records, server: server, data: data}
 	show := func(ctx context.Context) {
 		if err := n.publishMember(ctx, v, true); err != nil {

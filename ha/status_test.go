@@ -14,8 +14,8 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/reach"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -82,7 +82,7 @@ func TestStatusKeepsRecords(t *testing.T) {
 	n.announce(t.Context(), role.Plan{}, observation{storeErr: errors.New("away")}, "")
 	require.Nil(t, n.Status().Records)
 	n.observer.idleCache.currentAt = time.Unix(1, 0)
-	n.announce(t.Context(), role.Plan{}, observation{records: record.Cluster{Leader: record.Lock{Holder: "b"}}}, "")
+	n.announce(t.Context(), role.Plan{}, observation{records: Records{Leader: stored.Lock{Holder: "b"}}}, "")
 	n.observer.idleCache.currentAt = time.Unix(2, 0)
 	for _, v := range []observation{{storeErr: errors.New("away")}, {staleReason: "it was emptied"}} {
 		n.announce(t.Context(), role.Plan{}, v, "")

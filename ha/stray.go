@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // withdraw is the housekeeping of a stray node, whose data does not belong to the cluster in the
@@ -22,8 +22,8 @@ func (p *publisher) withdraw(ctx context.Context, v observation) {
 			}
 		}
 	}
-	p.hold(ctx, &p.stray, p.keys.Stray(p.cfg.Name), string(record.Encode(record.Stray{
-		Format: record.Format, Place: p.cfg.Place, ConnURL: p.connURL(), Why: v.staleReason,
+	p.hold(ctx, &p.stray, p.keys.Stray(p.cfg.Name), string(stored.Encode(stored.Stray{
+		Format: stored.Format, Place: p.cfg.Place, ConnURL: p.connURL(), Why: v.staleReason,
 	})))
 }
 
@@ -40,7 +40,7 @@ func (n *Node) stopLostServer(ctx context.Context, v observation) error {
 
 // connURL returns the address that this node publishes for its server.
 func (e *env) connURL() string {
-	var own record.Member
+	var own stored.Member
 	own.SetAddress(e.cfg.Host, e.cfg.Port)
 	return own.ConnURL
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -133,7 +134,7 @@ type switchoverMark struct {
 // SwitchoverSeen is the input of a step. The caller must have just read it.
 type SwitchoverSeen struct {
 	Office      Office // this node's term, with a valid lease
-	Records     record.Cluster
+	Records     Records
 	Server      pg.Status
 	Maintenance bool
 	Busy        string // what must finish before the server may be stopped, or ""
@@ -202,7 +203,7 @@ func (c *SwitchoverCoordinator) Close() {
 }
 
 // Idle reports whether the leader has nothing to do because no switchover is open or due.
-func (c *SwitchoverCoordinator) Idle(now record.Cluster) bool {
+func (c *SwitchoverCoordinator) Idle(now Records) bool {
 	if now.SwitchoverErr != nil {
 		return false
 	}
@@ -211,7 +212,7 @@ func (c *SwitchoverCoordinator) Idle(now record.Cluster) bool {
 }
 
 // requested converts a switchover record to a request.
-func requested(s record.Switchover) switchover.Request {
+func requested(s stored.Switchover) switchover.Request {
 	return switchover.Request{
 		Hostname:     s.Hostname,
 		Timeline:     s.Timeline,
@@ -239,7 +240,7 @@ func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (
 		c.drain = drain.Drain{}
 	}
 	asked := seen.Records.Switchover.Value
-	asked.Format = record.Format
+	asked.Format = stored.Format
 	if asked.Hostname == "" && !asked.Due.IsZero() {
 		asked.Hostname = c.cfg.Name // a scheduled switchover applies to whichever node is the leader
 	}
@@ -345,7 +346,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		Elapsed:     elapsed,
 		Prepare:     prepare,
 	}
-	if term, found := now.History.Value.Find(seen.Office.Term); found && term.Cause == record.CauseFailover {
+	if term, found := now.History.Value.Find(seen.Office.Term); found && term.Cause == stored.CauseFailover {
 		view.Lossless = term.Loss == nil
 	}
 	if now.SwitchoverErr != nil {
@@ -377,8 +378,8 @@ const maxHistorySize = 512 << 10
 
 // historySizeProblem returns a reason if the store might reject the history of the next term, or
 // "".
-func historySizeProblem(now record.Cluster) string {
-	size := len(record.Encode(now.History.Value))
+func historySizeProblem(now Records) string {
+	size := len(stored.Encode(now.History.Value))
 	if size <= maxHistorySize {
 		return ""
 	}
@@ -386,7 +387,7 @@ func historySizeProblem(now record.Cluster) string {
 }
 
 // write advances both switchover records, conditional on the leader lock.
-func (c *SwitchoverCoordinator) write(ctx context.Context, seen SwitchoverSeen, effect string, phase record.SwitchoverPhase, next record.Switchover) error {
+func (c *SwitchoverCoordinator) write(ctx context.Context, seen SwitchoverSeen, effect string, phase record.SwitchoverPhase, next stored.Switchover) error {
 	err := c.cfg.Effects.Run(effect, func() error {
 		return c.commit(ctx, seen, c.records(seen.Records, phase, next))
 	})
@@ -398,14 +399,14 @@ func (c *SwitchoverCoordinator) write(ctx context.Context, seen SwitchoverSeen, 
 }
 
 // records returns the transaction that advances both switchover records.
-func (c *SwitchoverCoordinator) records(now record.Cluster, phase record.SwitchoverPhase, next record.Switchover) dcs.Txn {
+func (c *SwitchoverCoordinator) records(now Records, phase record.SwitchoverPhase, next stored.Switchover) dcs.Txn {
 	state := c.cfg.Keys.SwitchoverState()
 	master := c.cfg.Keys.SwitchoverMaster()
 	return dcs.Txn{
 		If: []dcs.Guard{now.SwitchoverState.Guard(state), now.Switchover.Guard(master)},
 		Then: []dcs.Op{
 			{Key: state, Value: []byte(phase)},
-			{Key: master, Value: record.Encode(next)},
+			{Key: master, Value: stored.Encode(next)},
 		},
 	}
 }
@@ -422,7 +423,7 @@ func (c *SwitchoverCoordinator) commit(ctx context.Context, seen SwitchoverSeen,
 	return err
 }
 
-func (c *SwitchoverCoordinator) report(ctx context.Context, phase record.SwitchoverPhase, s record.Switchover) {
+func (c *SwitchoverCoordinator) report(ctx context.Context, phase record.SwitchoverPhase, s stored.Switchover) {
 	facts := []any{"phase", string(phase), "target", s.Target.String()}
 	if s.Reason != "" {
 		facts = append(facts, "why", s.Reason)
@@ -497,7 +498,7 @@ func (c *SwitchoverCoordinator) prepared(timeLeft bool) bool {
 // handover. It reports whether the term is over. A failure that occurs before the next term becomes
 // this node's promised term is saved in c.trouble, and is written to the store once the server is
 // running again.
-func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (bool, error) {
+func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSeen, asked stored.Switchover) (bool, error) {
 	start := c.cfg.Clock.Now()
 	end, err := c.yield(ctx, seen, asked)
 	bounded, cancel := timectx.With(ctx, c.cfg.Clock, c.cfg.Timing.ElectionTimeout/2, "confirming the switchover")
@@ -565,7 +566,7 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 
 // rereadQuorum returns the current revision of the quorum record after a long shutdown. The leader's
 // heartbeat may have rewritten the record in the meantime, without changing the members.
-func (c *SwitchoverCoordinator) rereadQuorum(ctx context.Context, before record.Rec[record.Quorum]) (record.Rec[record.Quorum], error) {
+func (c *SwitchoverCoordinator) rereadQuorum(ctx context.Context, before record.Rec[stored.Quorum]) (record.Rec[stored.Quorum], error) {
 	now, err := clusterstate.Read(ctx, c.cfg.Store, c.cfg.Keys)
 	if err == nil && !now.Quorum.Value.Equal(before.Value.Config) {
 		err = errors.New("the quorum changed during the shutdown")
@@ -575,7 +576,7 @@ func (c *SwitchoverCoordinator) rereadQuorum(ctx context.Context, before record.
 
 // yield stops the server and returns the end of its WAL. If the error wraps pg.ErrNotStopped, the
 // server is still running.
-func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, asked record.Switchover) (end pg.Position, err error) {
+func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, asked stored.Switchover) (end pg.Position, err error) {
 	t := c.cfg.Timing
 	up, err := seen.Upstream(asked.Target.Node)
 	if err != nil {
@@ -625,14 +626,14 @@ func (c *SwitchoverCoordinator) confirm(ctx context.Context, seen SwitchoverSeen
 
 // handoverTxn is the transaction that commits a switchover, with the records that it writes.
 type handoverTxn struct {
-	state record.FailoverState
-	asked record.Switchover
+	state stored.FailoverState
+	asked stored.Switchover
 	txn   dcs.Txn
 }
 
 // successor builds the transaction that makes the target the winner of the next term and the
 // recorded primary, reserves its timeline, and deletes `leader`.
-func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Switchover, end pg.Position) (handoverTxn, error) {
+func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked stored.Switchover, end pg.Position) (handoverTxn, error) {
 	now := seen.Records
 	keys := c.cfg.Keys
 	local := c.cfg.Memory.State()
@@ -641,27 +642,27 @@ func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Swit
 		return handoverTxn{}, err
 	}
 	recorded := now.Quorum.Value
-	state := record.FailoverState{
-		Format:     record.Format,
+	state := stored.FailoverState{
+		Format:     stored.Format,
 		ID:         max(now.Failover.Value.ID, local.Pledge, now.HighestPledge()) + 1,
 		Nonce:      nonce,
-		Phase:      record.PhaseWon,
+		Phase:      stored.PhaseWon,
 		Manager:    c.cfg.Name,
 		Electorate: recorded.D(),
 		Winner:     asked.Target,
 		Deadline:   record.Duration(c.cfg.Timing.ElectionTimeout / 2),
 		Reason:     "switchover",
-		Handover:   &record.Handover{From: recorded.Primary, Position: end},
+		Handover:   &stored.Handover{From: recorded.Primary, Position: end},
 	}
 	timeline := max(now.History.Value.Newest(), end.Timeline, now.Timeline.Value) + 1
-	term := record.Term{
+	term := stored.Term{
 		ID:       state.ID,
 		Primary:  asked.Target.Node,
 		Timeline: timeline,
 		Parent:   end.Timeline,
 		Begins:   end.LSN,
 		At:       c.cfg.Wall().UTC().Format(time.RFC3339),
-		Cause:    record.CauseSwitchover,
+		Cause:    stored.CauseSwitchover,
 		Nonce:    state.Nonce,
 	}
 	quorumNext := recorded.Next(nonce, recorded.After(asked.Target))
@@ -674,9 +675,9 @@ func (c *SwitchoverCoordinator) successor(seen SwitchoverSeen, asked record.Swit
 		now.History.Guard(keys.History()),
 	)
 	txn.Then = append(txn.Then,
-		dcs.Op{Key: keys.FailoverState(), Value: record.Encode(state)},
-		dcs.Op{Key: keys.Quorum(), Value: record.Encode(quorumNext)},
-		dcs.Op{Key: keys.History(), Value: record.Encode(now.Began(term))},
+		dcs.Op{Key: keys.FailoverState(), Value: stored.Encode(state)},
+		dcs.Op{Key: keys.Quorum(), Value: stored.Encode(quorumNext)},
+		dcs.Op{Key: keys.History(), Value: stored.Encode(now.Began(term))},
 	)
 	txn.Then = append(txn.Then, leasing.Deletions(keys.Leader())...)
 	return handoverTxn{state: state, asked: asked, txn: txn}, nil
@@ -727,11 +728,11 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 		return nil, err
 	}
 	recorded := now.Quorum.Value
-	state := record.FailoverState{
-		Format:     record.Format,
+	state := stored.FailoverState{
+		Format:     stored.Format,
 		ID:         max(c.cfg.Memory.State().Pledge, now.HighestPledge()) + 1,
 		Nonce:      nonce,
-		Phase:      record.PhaseTaken,
+		Phase:      stored.PhaseTaken,
 		Manager:    c.cfg.Name,
 		Electorate: recorded.D(),
 		Winner:     recorded.Primary,
@@ -743,12 +744,12 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 	if err != nil {
 		return nil, err
 	}
-	term := record.Term{
+	term := stored.Term{
 		ID:       state.ID,
 		Primary:  c.cfg.Name,
 		Timeline: seen.Office.Timeline,
 		At:       c.cfg.Wall().UTC().Format(time.RFC3339),
-		Cause:    record.CauseRolledBack,
+		Cause:    stored.CauseRolledBack,
 		Nonce:    state.Nonce,
 	}
 	recorded = recorded.Next(nonce, recorded.Config)

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/pg"
@@ -46,7 +45,7 @@ func (e *env) incarnationFrom(nonce string) string {
 // keepWAL passes the position that the other nodes need to a witness. The node must be following
 // the term of the records, or be about to discard its WAL. Otherwise that WAL may have commits that
 // no other node has.
-func (e *env) keepWAL(ctx context.Context, records record.Cluster) {
+func (e *env) keepWAL(ctx context.Context, records Records) {
 	if witness := e.optional.witness; witness != nil {
 		from, _ := clusterstate.NeededWAL(records)
 		witness.KeepWAL(ctx, from)

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // ConfigView holds the cluster-wide configuration record and the configuration version that each
@@ -20,7 +21,7 @@ import (
 type ConfigView struct {
 	Record record.Rec[record.Config]
 	// Err is the error from decoding the record, in which case only Record's revision is set. It is
-	// record.ErrNewer if the record has a newer format.
+	// stored.ErrNewer if the record has a newer format.
 	Err   error
 	Nodes []ConfigNode // sorted by name
 	Mode  quorum.Mode  // the mode in effect; "" if the cluster has none yet
@@ -36,7 +37,7 @@ type ConfigNode struct {
 }
 
 // ConfigOf extracts the ConfigView from a cluster's records.
-func ConfigOf(now record.Cluster) ConfigView {
+func ConfigOf(now stored.Cluster) ConfigView {
 	view := ConfigView{Record: now.Config, Err: now.ConfigErr, Mode: now.Quorum.Value.Mode}
 	for _, h := range now.Members {
 		node := ConfigNode{Name: h.Name, PendingRestart: h.Value.Pending}
@@ -76,7 +77,7 @@ func (o *Operator) Config(ctx context.Context) (ConfigView, error) {
 // since it was read. It returns dcs.ErrAmbiguous if the outcome is unknown.
 func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[string]json.RawMessage, by string) (record.Config, error) {
 	const what = "write the configuration"
-	if errors.Is(read.Err, record.ErrNewer) {
+	if errors.Is(read.Err, stored.ErrNewer) {
 		return record.Config{}, fmt.Errorf("%s: %w: %w", what, ErrRefused, read.Err)
 	}
 	nonce, err := defaults.Nonce(o.cfg.Rand)
@@ -84,7 +85,7 @@ func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[
 		return record.Config{}, fmt.Errorf("%s: %w", what, err)
 	}
 	next := record.Config{
-		Format:  record.Format,
+		Format:  stored.Format,
 		Version: read.next(),
 		Nonce:   nonce,
 		Changed: o.cfg.Wall().UTC(),
@@ -95,13 +96,13 @@ func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[
 	key := o.cfg.Keys.Config()
 	txn := dcs.Txn{
 		If:   []dcs.Guard{read.Record.Guard(key)},
-		Then: []dcs.Op{{Key: key, Value: record.Encode(next)}},
+		Then: []dcs.Op{{Key: key, Value: stored.Encode(next)}},
 	}
 	err = o.commit(ctx, write{
 		what: what, previewed: true,
-		plan:    func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now record.Cluster) bool { return now.Config.Value.Nonce == nonce },
-		lost:    func(_, now record.Cluster) bool { return now.Config.Value.Version <= next.Version }, // versions only increase
+		plan:    func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		applied: func(now stored.Cluster) bool { return now.Config.Value.Nonce == nonce },
+		lost:    func(_, now stored.Cluster) bool { return now.Config.Value.Version <= next.Version }, // versions only increase
 	})
 	if err != nil && !errors.Is(err, dcs.ErrAmbiguous) {
 		return record.Config{}, err
@@ -120,7 +121,7 @@ func (o *Operator) AwaitConfig(ctx context.Context, version uint64, progress fun
 		view ConfigView
 		last []string
 	)
-	err := o.watch(ctx, func(now record.Cluster, err error) bool {
+	err := o.watch(ctx, func(now stored.Cluster, err error) bool {
 		if err != nil {
 			return false
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/storefault"
 )
 
@@ -40,7 +41,7 @@ func TestWriteConfig(t *testing.T) {
 		require.JSONEq(t, `"async"`, string(d.Records().Config.Value.Values["mode"]))
 
 		// A restored store has an older version than the nodes have applied.
-		d.Put(map[string]any{d.keys.Member("b"): record.Member{Format: 1, Config: &record.ConfigState{Version: 7}}})
+		d.Put(map[string]any{d.keys.Member("b"): stored.Member{Format: 1, Config: &record.ConfigState{Version: 7}}})
 		read, err = o.Config(t.Context())
 		require.NoError(t, err)
 		wrote, err = o.WriteConfig(t.Context(), read, configValues("quorum"), "jim")
@@ -50,7 +51,7 @@ func TestWriteConfig(t *testing.T) {
 		d.Put(map[string]any{d.keys.Config(): `{"format":99}`})
 		read, err = o.Config(t.Context())
 		require.NoError(t, err)
-		require.ErrorIs(t, read.Err, record.ErrNewer)
+		require.ErrorIs(t, read.Err, stored.ErrNewer)
 		_, err = o.WriteConfig(t.Context(), read, configValues("quorum"), "jim")
 		require.ErrorIs(t, err, admin.ErrRefused)
 	})
@@ -148,10 +149,10 @@ func TestAwaitConfig(t *testing.T) {
 		go func() {
 			for _, host := range []string{"a", "b"} {
 				time.Sleep(time.Second)
-				d.Put(map[string]any{d.keys.Member(host): record.Member{Format: 1, Config: &record.ConfigState{Version: 1}}})
+				d.Put(map[string]any{d.keys.Member(host): stored.Member{Format: 1, Config: &record.ConfigState{Version: 1}}})
 			}
 			time.Sleep(time.Second)
-			d.Put(map[string]any{d.keys.Member("c"): record.Member{Format: 1, Config: &record.ConfigState{Problem: admin.ConfigProblem(1, "too much")}}})
+			d.Put(map[string]any{d.keys.Member("c"): stored.Member{Format: 1, Config: &record.ConfigState{Problem: admin.ConfigProblem(1, "too much")}}})
 		}()
 		view, err := o.AwaitConfig(t.Context(), wrote.Version, func(waiting []string) { waited = append(waited, waiting) })
 		require.NoError(t, err)

@@ -8,6 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // previewDeposition completes the preview of a failover that replaces a running leader.
@@ -32,7 +33,7 @@ func previewDeposition(p FailoverPreview, req FailoverRequest) (FailoverPreview,
 // depose returns the transaction that deletes the leader lock and opens an election. It leaves the
 // lock's companion key alone, so that the nodes vote only after the leader has stopped its server or
 // its session has expired.
-func depose(now record.Cluster, keys record.Keys, state record.FailoverState) dcs.Txn {
+func depose(now stored.Cluster, keys record.Keys, state stored.FailoverState) dcs.Txn {
 	state.Cause = string(election.CodeDeposed)
 	state.Reason = "an operator deposed " + now.Leader.Holder
 	return dcs.Txn{
@@ -42,6 +43,6 @@ func depose(now record.Cluster, keys record.Keys, state record.FailoverState) dc
 			now.Failover.Guard(keys.FailoverState()),
 			now.Maintenance.Mode.Guard(keys.Maintenance()),
 		},
-		Then: []dcs.Op{{Key: keys.Leader(), Delete: true}, {Key: keys.FailoverState(), Value: record.Encode(state)}},
+		Then: []dcs.Op{{Key: keys.Leader(), Delete: true}, {Key: keys.FailoverState(), Value: stored.Encode(state)}},
 	}
 }

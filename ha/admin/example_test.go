@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // An Operator needs only the cluster's store.
@@ -24,8 +25,8 @@ func ExampleOperator() {
 	}
 	// Write the record that the cluster's nodes would have written.
 	a := quorum.Member{Node: "a", Incarnation: "1"}
-	_, err = dcs.Put(ctx, store, keys.Quorum(), record.Encode(record.Quorum{
-		Format: record.Format, Version: 1, Nonce: "n", Mode: quorum.ModeQuorum, Primary: a,
+	_, err = dcs.Put(ctx, store, keys.Quorum(), stored.Encode(stored.Quorum{
+		Format: stored.Format, Version: 1, Nonce: "n", Mode: quorum.ModeQuorum, Primary: a,
 	}))
 	if err != nil {
 		fmt.Println(err)

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -42,7 +43,7 @@ type FailoverRequest struct {
 // reserveTimelines adds the request's lower bound for the winner's timeline to a transaction. The
 // bound goes into the timeline record, above which the winner of any release chooses its ID, also in a
 // later election.
-func (req FailoverRequest) reserveTimelines(txn *dcs.Txn, now record.Cluster, winner pg.Position) {
+func (req FailoverRequest) reserveTimelines(txn *dcs.Txn, now stored.Cluster, winner pg.Position) {
 	recorded := max(now.History.Value.Newest(), now.Timeline.Value, winner.Timeline)
 	bound := req.AboveTimeline
 	if req.SkipTimelines {
@@ -74,7 +75,7 @@ type FailoverPreview struct {
 	// Deposes is the leader that OpenElection would depose, or "".
 	Deposes string
 
-	now       record.Cluster
+	now       stored.Cluster
 	candidate string
 }
 
@@ -102,7 +103,7 @@ func (o *Operator) PreviewFailover(ctx context.Context, req FailoverRequest) (Fa
 	return previewFailover(now, req)
 }
 
-func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, error) {
+func previewFailover(now stored.Cluster, req FailoverRequest) (FailoverPreview, error) {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	p := FailoverPreview{
@@ -143,14 +144,14 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 	for _, m := range recorded.D() {
 		p.Known[m] = lastKnownPosition(now, m)
 	}
-	if state.Phase == record.PhaseFencing {
+	if state.Phase == stored.PhaseFencing {
 		p.Why = election.Choose(view).Why
 		p.Open = !view.Manual && (view.Candidate == "" || view.Candidate == req.Candidate)
 	}
 	// An elected winner that never takes over can be replaced only by the nodes in the quorum
 	// record, and all of those may be gone. An operator may therefore override a winner that is not
 	// running.
-	winnerRuns := state.Phase == record.PhaseWon && slices.Contains(view.There, state.Winner)
+	winnerRuns := state.Phase == stored.PhaseWon && slices.Contains(view.There, state.Winner)
 	candidate, ok := unrecorded(now, req.Candidate)
 	if !ok && req.WithoutVote && state.Open() {
 		candidate, ok = nonVoter(now, req.Candidate, p.Known)
@@ -169,7 +170,7 @@ func previewFailover(now record.Cluster, req FailoverRequest) (FailoverPreview, 
 
 // lastKnownPosition returns the last known position of a node that has not voted, from its own
 // record or from the primary's last report.
-func lastKnownPosition(now record.Cluster, m quorum.Member) pg.Position {
+func lastKnownPosition(now stored.Cluster, m quorum.Member) pg.Position {
 	known := now.PublishedBy(m)
 	status := now.Status.Value
 	term, ok := now.History.Value.Find(status.Term)
@@ -208,11 +209,11 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	now := shown.now
 	keys := o.cfg.Keys
 	by = cmp.Or(by, defaultRequester)
-	state := record.FailoverState{
-		Format:         record.Format,
+	state := stored.FailoverState{
+		Format:         stored.Format,
 		ID:             nextElectionID(now),
 		Nonce:          nonce,
-		Phase:          record.PhaseFencing,
+		Phase:          stored.PhaseFencing,
 		Manager:        by,
 		Electorate:     now.Quorum.Value.D(),
 		QuorumRevision: uint64(now.Quorum.Revision),
@@ -228,15 +229,15 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	} else {
 		guards = append(guards, dcs.Guard{Key: keys.EpochManager(), Absent: true})
 	}
-	txn := dcs.Txn{If: guards, Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}}}
+	txn := dcs.Txn{If: guards, Then: []dcs.Op{{Key: keys.FailoverState(), Value: stored.Encode(state)}}}
 	if shown.Deposes != "" {
 		txn = depose(now, keys, state)
 	}
 	err = o.commit(ctx, write{
 		what: "start an election", previewed: true,
-		plan:    func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now record.Cluster) bool { return now.Failover.Value.Nonce == nonce },
-		lost:    func(_, now record.Cluster) bool { return now.Failover.Value.ID <= state.ID }, // election IDs only increase
+		plan:    func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		applied: func(now stored.Cluster) bool { return now.Failover.Value.Nonce == nonce },
+		lost:    func(_, now stored.Cluster) bool { return now.Failover.Value.ID <= state.ID }, // election IDs only increase
 	})
 	if err != nil {
 		return 0, err
@@ -246,13 +247,13 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 }
 
 // nextElectionID returns an ID above the last election and above every node's promised term.
-func nextElectionID(now record.Cluster) uint64 {
+func nextElectionID(now stored.Cluster) uint64 {
 	return max(now.Failover.Value.ID, now.HighestPledge()) + 1
 }
 
 // electionGuards returns the guards for changing an election: there is no leader, and the election,
 // quorum and maintenance records are unchanged since they were read.
-func electionGuards(now record.Cluster, keys record.Keys) []dcs.Guard {
+func electionGuards(now stored.Cluster, keys record.Keys) []dcs.Guard {
 	return []dcs.Guard{
 		{Key: keys.Leader(), Absent: true},
 		now.Quorum.Guard(keys.Quorum()),
@@ -284,7 +285,7 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 	state.Loss = shown.Loss()
 	txn := dcs.Txn{
 		If:   electionGuards(now, keys),
-		Then: []dcs.Op{{Key: keys.FailoverState(), Value: record.Encode(state)}},
+		Then: []dcs.Op{{Key: keys.FailoverState(), Value: stored.Encode(state)}},
 	}
 	req.reserveTimelines(&txn, now, shown.Override.Position)
 	for _, v := range now.Votes {
@@ -294,22 +295,22 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 	}
 	for _, m := range now.Quorum.Value.D() { // require that the missing nodes still have not voted
 		key := keys.Vote(state.ID, m.Node)
-		if !slices.ContainsFunc(now.Votes, func(v record.HeldVote) bool { return v.Key == key }) {
+		if !slices.ContainsFunc(now.Votes, func(v stored.HeldVote) bool { return v.Key == key }) {
 			txn.If = append(txn.If, dcs.Guard{Key: key, Absent: true})
 		}
 	}
-	sameElection := func(now record.Cluster) bool {
+	sameElection := func(now stored.Cluster) bool {
 		return now.Failover.Value.ID == state.ID && now.Failover.Value.Nonce == state.Nonce
 	}
 	err := o.commit(ctx, write{
 		what: "decide an election", previewed: true,
-		plan: func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now record.Cluster) bool {
+		plan: func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		applied: func(now stored.Cluster) bool {
 			stored := now.Failover.Value
 			decidedByRequester := stored.Report != nil && stored.Report.By == by
 			return sameElection(now) && stored.Winner == state.Winner && decidedByRequester
 		},
-		lost: func(_, now record.Cluster) bool { return sameElection(now) }, // a winner is never replaced
+		lost: func(_, now stored.Cluster) bool { return sameElection(now) }, // a winner is never replaced
 	})
 	if err == nil {
 		o.cfg.Logger.WarnContext(ctx, "election decided by an operator", "election", state.ID, "winner", state.Winner.String(), "by", by, "lossy", state.Loss != nil)
@@ -320,7 +321,7 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 // FailoverProgress describes the state of a failover.
 type FailoverProgress struct {
 	Election uint64
-	Phase    record.Phase
+	Phase    stored.Phase
 	Voted    []string // the nodes that have voted, sorted
 	Missing  []string // the recorded nodes that have not voted, sorted
 	Winner   string
@@ -334,16 +335,16 @@ type FailoverProgress struct {
 // function may be nil.
 //
 // It returns the cause of ctx if ctx is done.
-func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
+func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duration, progress func(FailoverProgress)) (stored.Cluster, error) {
 	bounded, cancel := timectx.With(ctx, o.cfg.Clock, limit, "waiting for votes")
 	defer cancel()
 	var all time.Time // when the last vote arrived
-	return o.followElection(bounded, ctx, progress, func(now record.Cluster) bool {
+	return o.followElection(bounded, ctx, progress, func(now stored.Cluster) bool {
 		state := now.Failover.Value
 		if state.ID != id || now.Leader.Held() {
 			return true
 		}
-		if state.Phase != record.PhaseFencing || clusterstate.AwaitsVotes(now) {
+		if state.Phase != stored.PhaseFencing || clusterstate.AwaitsVotes(now) {
 			all = time.Time{}
 			return false
 		}
@@ -358,10 +359,10 @@ func (o *Operator) AwaitVotes(ctx context.Context, id uint64, limit time.Duratio
 // been promoted, or until limit has elapsed. It returns the latest records.
 //
 // If ctx is done, it returns the cause of ctx along with the last records that it read.
-func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
+func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progress func(FailoverProgress)) (stored.Cluster, error) {
 	bounded, cancel := timectx.With(ctx, o.cfg.Clock, limit, "waiting for the new primary")
 	defer cancel()
-	return o.followElection(bounded, ctx, progress, func(now record.Cluster) bool {
+	return o.followElection(bounded, ctx, progress, func(now stored.Cluster) bool {
 		_, err := clusterstate.Promoted(now)
 		return err == nil
 	})
@@ -369,10 +370,10 @@ func (o *Operator) AwaitFailover(ctx context.Context, limit time.Duration, progr
 
 // followElection watches the records until the done callback returns true. The context named
 // bounded carries the time limit. Its expiry is not an error as long as ctx is still active.
-func (o *Operator) followElection(bounded, ctx context.Context, progress func(FailoverProgress), done func(record.Cluster) bool) (record.Cluster, error) {
-	var last record.Cluster
+func (o *Operator) followElection(bounded, ctx context.Context, progress func(FailoverProgress), done func(stored.Cluster) bool) (stored.Cluster, error) {
+	var last stored.Cluster
 	var reported *FailoverProgress
-	err := o.watch(bounded, func(now record.Cluster, err error) bool {
+	err := o.watch(bounded, func(now stored.Cluster, err error) bool {
 		p := progressOf(last)
 		if err != nil {
 			p.StoreErr = err.Error()
@@ -401,12 +402,12 @@ func equalProgress(a, b FailoverProgress) bool {
 		a.StoreErr == b.StoreErr
 }
 
-func progressOf(now record.Cluster) FailoverProgress {
+func progressOf(now stored.Cluster) FailoverProgress {
 	state := now.Failover.Value
 	p := FailoverProgress{Election: state.ID, Phase: state.Phase, Winner: state.Winner.Node, Leader: now.Leader.Holder}
 	votes := now.ValidVotes()
 	for _, m := range now.Quorum.Value.D() {
-		if slices.ContainsFunc(votes, func(v record.Vote) bool { return v.Member == m }) {
+		if slices.ContainsFunc(votes, func(v stored.Vote) bool { return v.Member == m }) {
 			p.Voted = append(p.Voted, m.Node)
 		} else {
 			p.Missing = append(p.Missing, m.Node)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/storefault"
 	"github.com/pghad/pghad/pg"
 )
@@ -20,19 +20,19 @@ import (
 // another client starts one first.
 func TestOpenElectionWithoutReply(t *testing.T) {
 	t.Parallel()
-	other := record.FailoverState{Format: 1, ID: 9, Nonce: "other", Phase: record.PhaseFencing}
-	later := record.FailoverState{Format: 1, ID: 10, Nonce: "later", Phase: record.PhaseFencing}
+	other := stored.FailoverState{Format: 1, ID: 9, Nonce: "other", Phase: stored.PhaseFencing}
+	later := stored.FailoverState{Format: 1, ID: 10, Nonce: "later", Phase: stored.PhaseFencing}
 	for _, tt := range []struct {
 		name    string
 		fault   storefault.Fault // injected into the first write
-		between map[int]record.FailoverState
+		between map[int]stored.FailoverState
 		is      error
 	}{
 		{name: "the reply is lost", fault: storefault.Fault{Mute: true}},
 		{name: "the write is lost", fault: storefault.Fault{Lost: true}},
-		{name: "another client was first", between: map[int]record.FailoverState{1: other}, is: dcs.ErrConflict},
-		{name: "another client was first, and the reply is lost", fault: storefault.Fault{Mute: true}, between: map[int]record.FailoverState{1: other}, is: dcs.ErrConflict},
-		{name: "there has been another election since", fault: storefault.Fault{Mute: true}, between: map[int]record.FailoverState{2: later}, is: dcs.ErrAmbiguous},
+		{name: "another client was first", between: map[int]stored.FailoverState{1: other}, is: dcs.ErrConflict},
+		{name: "another client was first, and the reply is lost", fault: storefault.Fault{Mute: true}, between: map[int]stored.FailoverState{1: other}, is: dcs.ErrConflict},
+		{name: "there has been another election since", fault: storefault.Fault{Mute: true}, between: map[int]stored.FailoverState{2: later}, is: dcs.ErrAmbiguous},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -79,7 +79,7 @@ func TestFailoverAfterARepair(t *testing.T) {
 		"both are lost":      {lost: []string{"a", "c"}},
 		"one is merely down": {lost: []string{"a"}, waits: true},
 		"one has returned": {lost: []string{"a", "c"}, waits: true, after: func(d *fakeCluster) {
-			d.Put(map[string]any{d.keys.Member("c"): record.Member{Format: 1, Incarnation: "1"}})
+			d.Put(map[string]any{d.keys.Member("c"): stored.Member{Format: 1, Incarnation: "1"}})
 		}},
 		"the repair is history": {lost: []string{"a", "c"}, waits: true, after: func(d *fakeCluster) {
 			d.Put(map[string]any{d.keys.Quorum(): d.Records().Quorum.Value})
@@ -90,13 +90,13 @@ func TestFailoverAfterARepair(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				d := newFakeCluster(t)
 				require.False(t, clusterstate.HasLostSessions(d.Records()))
-				d.Put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: c.lost}})
+				d.Put(map[string]any{d.keys.Repair("r"): stored.Repair{Format: 1, Node: "b", Lost: c.lost}})
 				require.True(t, clusterstate.LostLeader(d.Records()))
 				require.True(t, clusterstate.HasLostSessions(d.Records()))
 				d.Put(map[string]any{
 					d.keys.Leader(): nil, d.keys.Member("a"): nil, d.keys.Member("c"): nil,
-					d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
-					d.keys.Vote(9, "b"):    record.Vote{Format: 1, ID: 9, Nonce: "n", Member: members[1]},
+					d.keys.FailoverState(): stored.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: stored.PhaseFencing, Electorate: members},
+					d.keys.Vote(9, "b"):    stored.Vote{Format: 1, ID: 9, Nonce: "n", Member: members[1]},
 				})
 				if c.after != nil {
 					c.after(d)
@@ -121,7 +121,7 @@ func TestDepose(t *testing.T) {
 		o, _ := d.operator("o")
 		leader := d.Records().Leader.Holder
 		for _, m := range d.Records().Quorum.Value.Members {
-			d.Put(map[string]any{d.keys.Alive(m.Node): m.Node, d.keys.Member(m.Node): record.Member{Format: 1, Incarnation: m.Incarnation}})
+			d.Put(map[string]any{d.keys.Alive(m.Node): m.Node, d.keys.Member(m.Node): stored.Member{Format: 1, Incarnation: m.Incarnation}})
 		}
 		for _, refused := range []admin.FailoverRequest{{}, {Depose: true, Candidate: "b"}} {
 			_, err := o.PreviewFailover(t.Context(), refused)
@@ -160,9 +160,9 @@ func TestFailoverWithoutVote(t *testing.T) {
 		d := newFakeCluster(t)
 		d.Put(map[string]any{
 			d.keys.Leader(): nil, d.keys.Member("a"): nil,
-			d.keys.Member("c"):     record.Member{Format: 1, Incarnation: members[2].Incarnation, Role: "replica", Why: "could not read the WAL position"},
-			d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
-			d.keys.Vote(9, "b"): record.Vote{
+			d.keys.Member("c"):     stored.Member{Format: 1, Incarnation: members[2].Incarnation, Role: "replica", Why: "could not read the WAL position"},
+			d.keys.FailoverState(): stored.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: stored.PhaseFencing, Electorate: members},
+			d.keys.Vote(9, "b"): stored.Vote{
 				Format: 1, ID: 9, Nonce: "n", Member: members[1], Position: pg.Position{Timeline: 3, LSN: 5}, HasPosition: true, MayWin: true,
 			},
 		})
@@ -212,15 +212,15 @@ func TestForcedFailoverAvoidsTimelines(t *testing.T) {
 				d := newFakeCluster(t)
 				d.Put(map[string]any{
 					d.keys.Leader(): nil, d.keys.Member("a"): nil,
-					d.keys.Member("c"):     record.Member{Format: 1, Incarnation: members[2].Incarnation, Role: "replica"},
-					d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: record.PhaseFencing, Electorate: members},
-					d.keys.Vote(9, "b"): record.Vote{
+					d.keys.Member("c"):     stored.Member{Format: 1, Incarnation: members[2].Incarnation, Role: "replica"},
+					d.keys.FailoverState(): stored.FailoverState{Format: 1, ID: 9, Nonce: "n", Phase: stored.PhaseFencing, Electorate: members},
+					d.keys.Vote(9, "b"): stored.Vote{
 						Format: 1, ID: 9, Nonce: "n", Member: members[1], Position: pg.Position{Timeline: 4, LSN: 5}, HasPosition: true, MayWin: true,
 					},
 				})
 				require.Equal(t, pg.Timeline(4), clusterstate.UsedTimeline(d.Records()))
 				if c.repaired {
-					d.Put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: []string{"a"}}})
+					d.Put(map[string]any{d.keys.Repair("r"): stored.Repair{Format: 1, Node: "b", Lost: []string{"a"}}})
 				}
 				o, _ := d.operator("o")
 				c.req.AllowLoss = true
@@ -238,8 +238,8 @@ func TestRepairSkipsTimelinesOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newFakeCluster(t)
-		d.Put(map[string]any{d.keys.Repair("r"): record.Repair{Format: 1, Node: "b", Lost: []string{"a"}}})
-		d.Put(map[string]any{d.keys.History(): d.Records().History.Value.With(record.Term{ID: 20, Primary: "b", Timeline: 21})})
+		d.Put(map[string]any{d.keys.Repair("r"): stored.Repair{Format: 1, Node: "b", Lost: []string{"a"}}})
+		d.Put(map[string]any{d.keys.History(): d.Records().History.Value.With(stored.Term{ID: 20, Primary: "b", Timeline: 21})})
 		require.Equal(t, pg.Timeline(21), clusterstate.UsedTimeline(d.Records()))
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -39,11 +40,11 @@ type Replacement struct {
 	// primary of that term must have stopped before the confirmation, so that every later commit
 	// belongs to a later term. If LastTerm is zero, ReplaceData uses the last term that is not above
 	// Promised. If Promised is zero too, the call itself counts as the confirmation.
-	LastTerm record.Term `json:"last_term,omitzero"`
+	LastTerm stored.Term `json:"last_term,omitzero"`
 	// After is the generation number of the node's old data. The new generation gets a higher
 	// number even if the store has lost the generation record.
 	After uint64 `json:"after,omitempty"`
-	// Keeper is the node whose old data allows the replacement to be undone; see record.Generation.
+	// Keeper is the node whose old data allows the replacement to be undone; see stored.Generation.
 	Keeper string `json:"keeper,omitempty"`
 	What   string `json:"what,omitempty"` // description for display
 	By     string `json:"by,omitempty"`
@@ -54,7 +55,7 @@ type Replacement struct {
 // VoidReason explains why the replacement might discard commits that were made after the operator
 // confirmed it, or returns "" if the records give no such reason. It compares terms and never
 // clocks. Unlike ReplaceData, it has no default for LastTerm: a zero value matches no history.
-func (r Replacement) VoidReason(now record.Cluster) string {
+func (r Replacement) VoidReason(now stored.Cluster) string {
 	recorded := now.Quorum.Value
 	last := lastTerm(now)
 	confirmed := r.LastTerm
@@ -69,7 +70,7 @@ func (r Replacement) VoidReason(now record.Cluster) string {
 		return fmt.Sprintf("the data was upgraded from %s, but %s has become the primary", r.Before, recorded.Primary)
 	case r.Cause == record.GenerationUpgraded: // The data of the recorded primary has every commit.
 		return ""
-	case last.Cause == record.CauseCreated && recorded.Primary == r.Member: // The cluster was created for this data.
+	case last.Cause == stored.CauseCreated && recorded.Primary == r.Member: // The cluster was created for this data.
 		return ""
 	case confirmed.ID == 0 && last.ID != 0:
 		return fmt.Sprintf("%s could not establish that term %d (primary %s) ended before the confirmation", r.Member.Node, last.ID, last.Primary)
@@ -85,31 +86,31 @@ func (r Replacement) VoidReason(now record.Cluster) string {
 }
 
 // lastTerm returns the last entry of the history, or the zero value if it is empty.
-func lastTerm(now record.Cluster) record.Term {
+func lastTerm(now stored.Cluster) stored.Term {
 	if history := now.History.Value; len(history) > 0 {
 		return history[len(history)-1]
 	}
-	return record.Term{}
+	return stored.Term{}
 }
 
 // generationIn returns the data generation that the replacement created, if it has taken effect.
-func (r Replacement) generationIn(now record.Cluster) (record.Generation, bool) {
+func (r Replacement) generationIn(now stored.Cluster) (stored.Generation, bool) {
 	for _, g := range now.Generation.Value.Chain() {
 		if g.Nonce == r.Nonce {
 			return g, true
 		}
 	}
-	return record.Generation{}, false
+	return stored.Generation{}, false
 }
 
 // defaultLastTerm returns the value of LastTerm for a caller that has not set it.
-func (r Replacement) defaultLastTerm(now record.Cluster) record.Term {
+func (r Replacement) defaultLastTerm(now stored.Cluster) stored.Term {
 	for _, t := range slices.Backward(now.History.Value) {
 		if r.Promised == 0 || t.ID <= r.Promised {
 			return t
 		}
 	}
-	return record.Term{}
+	return stored.Term{}
 }
 
 // ReplaceData records, in one transaction, that one node's data replaces all other copies. From
@@ -122,18 +123,18 @@ func (r Replacement) defaultLastTerm(now record.Cluster) record.Term {
 // commit. The error also matches ErrOvertaken if the replacement is void, in which case the operator
 // must confirm a new one; see Replacement.VoidReason. The transaction is conditional on the records
 // that this decision is based on.
-func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Generation, error) {
-	var made record.Generation
+func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (stored.Generation, error) {
+	var made stored.Generation
 	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return made, err
 	}
 	at := o.now()
-	applied := func(now record.Cluster) (found bool) {
+	applied := func(now stored.Cluster) (found bool) {
 		made, found = r.generationIn(now)
 		return found
 	}
-	err = o.commit(ctx, write{what: "replace the cluster's data", applied: applied, plan: func(now record.Cluster) (dcs.Txn, error) {
+	err = o.commit(ctx, write{what: "replace the cluster's data", applied: applied, plan: func(now stored.Cluster) (dcs.Txn, error) {
 		if applied(now) {
 			return dcs.Txn{}, nil
 		}
@@ -157,7 +158,7 @@ func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (record.Gener
 }
 
 // otherRunningNodes returns the sorted names of the other nodes whose agent or server is running.
-func otherRunningNodes(now record.Cluster, node string) []string {
+func otherRunningNodes(now stored.Cluster, node string) []string {
 	names := slices.Clone(now.Alive)
 	for _, h := range now.Members {
 		names = append(names, h.Name)
@@ -167,13 +168,13 @@ func otherRunningNodes(now record.Cluster, node string) []string {
 }
 
 // notReplaceable explains why the data cannot be replaced now and what to do, or returns "".
-func notReplaceable(now record.Cluster, r Replacement) string {
+func notReplaceable(now stored.Cluster, r Replacement) string {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	node := r.Member.Node
 	others := otherRunningNodes(now, node)
 	isUpgrade := r.Cause == record.GenerationUpgraded
-	anotherHasWon := state.Phase == record.PhaseWon && state.Winner != r.Before
+	anotherHasWon := state.Phase == stored.PhaseWon && state.Winner != r.Before
 	keptWritable := cmp.Or(now.Maintenance.Master.Value, recorded.Primary.Node)
 	switch {
 	case len(now.Errs) > 0:
@@ -197,32 +198,32 @@ func notReplaceable(now record.Cluster, r Replacement) string {
 }
 
 // generationIsUnreadable reports whether the generation record exists but could not be decoded.
-func generationIsUnreadable(now record.Cluster) bool {
+func generationIsUnreadable(now stored.Cluster) bool {
 	return now.Generation.Exists() && now.Generation.Value.Format == 0
 }
 
 // replacementTxn builds the transaction that records a data replacement. It also returns the new
 // data generation.
-func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Txn, record.Generation) {
+func replacementTxn(now stored.Cluster, r Replacement, nonce, at string) (dcs.Txn, stored.Generation) {
 	keys := now.Keys
 	recorded := now.Quorum.Value
 	// The new data is the only recorded node, so no older copy can vote or win an election.
 	alone := recorded.Alone(r.Member)
 	alone.AwaitReplica = alone.AwaitReplica && !r.SingleCopy
 	next := recorded.Next(nonce, alone)
-	state := record.FailoverState{
-		Format:     record.Format,
+	state := stored.FailoverState{
+		Format:     stored.Format,
 		ID:         max(now.Failover.Value.ID, now.HighestPledge(), r.Promised) + 1,
 		Nonce:      nonce,
-		Phase:      record.PhaseTaken,
+		Phase:      stored.PhaseTaken,
 		Manager:    r.Member.Node,
 		Electorate: next.D(),
 		Winner:     r.Member,
 		Opened:     at,
 		Reason:     "data replacement: " + r.What,
 	}
-	generation := record.Generation{
-		Format:   record.Format,
+	generation := stored.Generation{
+		Format:   stored.Format,
 		Number:   max(now.Generation.Value.Number, r.After) + 1,
 		Nonce:    r.Nonce,
 		Cause:    r.Cause,
@@ -236,14 +237,14 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 		At:       at,
 		Previous: newestGenerations(now.Generation.Value, keptGenerations),
 	}
-	history := now.History.Value.Reused(r.Timeline).With(record.Term{
+	history := now.History.Value.Reused(r.Timeline).With(stored.Term{
 		ID:       state.ID,
 		Primary:  r.Member.Node,
 		Timeline: r.Timeline,
 		Parent:   r.Parent,
 		SwitchAt: r.SwitchAt,
 		At:       at,
-		Cause:    record.CauseReplaced,
+		Cause:    stored.CauseReplaced,
 		Covers:   now.Status.Value.Committed.Position,
 	})
 	txn := dcs.Txn{
@@ -254,10 +255,10 @@ func replacementTxn(now record.Cluster, r Replacement, nonce, at string) (dcs.Tx
 		),
 		Then: []dcs.Op{
 			{Key: keys.Initialize(), Value: []byte(r.SystemID)},
-			{Key: keys.Quorum(), Value: record.Encode(next)},
-			{Key: keys.FailoverState(), Value: record.Encode(state)},
-			{Key: keys.History(), Value: record.Encode(history)},
-			{Key: keys.Generation(), Value: record.Encode(generation)},
+			{Key: keys.Quorum(), Value: stored.Encode(next)},
+			{Key: keys.FailoverState(), Value: stored.Encode(state)},
+			{Key: keys.History(), Value: stored.Encode(history)},
+			{Key: keys.Generation(), Value: stored.Encode(generation)},
 		},
 	}
 	if now.Maintenance.On() {
@@ -275,7 +276,7 @@ const keptGenerations = 16
 
 // newestGenerations returns the newest n generations in the chain that starts with g, or nil if
 // there is none.
-func newestGenerations(g record.Generation, n int) *record.Generation {
+func newestGenerations(g stored.Generation, n int) *stored.Generation {
 	if g.Number == 0 || n == 0 {
 		return nil
 	}
@@ -296,7 +297,7 @@ func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
 // AnnounceStep is like Announce, and also publishes the current step unless it is empty.
 func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string) error {
 	at := o.now()
-	return o.commit(ctx, write{what: "announce a data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {
+	return o.commit(ctx, write{what: "announce a data replacement", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		pending := generation.Pending
 		nodeHasAnnounced := pending != nil && pending.Node == node
@@ -309,14 +310,14 @@ func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string
 				return dcs.Txn{}, nil
 			}
 		}
-		generation.Format = record.Format
+		generation.Format = stored.Format
 		generation.Pending = nil
 		if what != "" {
-			generation.Pending = &record.PendingReplacement{Node: node, What: what, By: by, At: at, Step: step}
+			generation.Pending = &stored.PendingReplacement{Node: node, What: what, By: by, At: at, Step: step}
 		}
 		return dcs.Txn{
 			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation()), now.Initialize.Guard(o.cfg.Keys.Initialize())},
-			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: record.Encode(generation)}},
+			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
 		}, nil
 	}})
 }
@@ -326,7 +327,7 @@ func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string
 // replacement takes effect or FinishGeneration is called.
 func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement) error {
 	void.At = o.now()
-	return o.commit(ctx, write{what: "announce a void data replacement", plan: func(now record.Cluster) (dcs.Txn, error) {
+	return o.commit(ctx, write{what: "announce a void data replacement", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		alreadyAnnounced := generation.Void != nil && *generation.Void == void
 		if generationIsUnreadable(now) || alreadyAnnounced {
@@ -335,11 +336,11 @@ func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement
 		if generation.Pending != nil && generation.Pending.Node == void.Node {
 			generation.Pending = nil
 		}
-		generation.Format = record.Format
+		generation.Format = stored.Format
 		generation.Void = &void
 		return dcs.Txn{
 			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
-			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: record.Encode(generation)}},
+			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
 		}, nil
 	}})
 }
@@ -360,7 +361,7 @@ func (o *Operator) FinishGenerationDiscardingWAL(ctx context.Context) error {
 
 func (o *Operator) finishGeneration(ctx context.Context, discardWAL bool) error {
 	at := o.now()
-	return o.commit(ctx, write{what: "release the previous data", plan: func(now record.Cluster) (dcs.Txn, error) {
+	return o.commit(ctx, write{what: "release the previous data", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		alreadyFinished := !generation.Keeps() && generation.Void == nil
 		newlyDiscardsWAL := discardWAL && !generation.DiscardWAL
@@ -379,7 +380,7 @@ func (o *Operator) finishGeneration(ctx context.Context, discardWAL bool) error 
 		generation.DiscardWAL = generation.DiscardWAL || discardWAL
 		return dcs.Txn{
 			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
-			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: record.Encode(generation)}},
+			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
 		}, nil
 	}})
 }

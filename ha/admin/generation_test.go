@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // stopped returns a cluster whose last primary, a, has stopped. Only the given nodes are running.
@@ -84,7 +85,7 @@ func TestReplaceDataRefuses(t *testing.T) {
 		"this node still holds the leader lock": {nil, func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): "a"} }, replacement(record.GenerationUpgraded, "a")},
 		"another node was the primary since":    {nil, nil, replacement(record.GenerationUpgraded, "b")},
 		"another node has won an election": {nil, func(d *fakeCluster) map[string]any {
-			return map[string]any{d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseWon, Winner: members[1]}}
+			return map[string]any{d.keys.FailoverState(): stored.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: stored.PhaseWon, Winner: members[1]}}
 		}, replacement(record.GenerationUpgraded, "a")},
 		"restore while nodes are running": {[]string{"b"}, nil, replacement(record.GenerationRestored, "c")},
 		"restore while maintenance keeps another server writable": {nil, func(d *fakeCluster) map[string]any {
@@ -111,24 +112,24 @@ func TestReplaceDataRefuses(t *testing.T) {
 // confirmation. The history of the cluster ends with term 8.
 func TestReplaceDataIsVoid(t *testing.T) {
 	t.Parallel()
-	eight := record.Term{ID: 8, Primary: "a", Timeline: 4}
+	eight := stored.Term{ID: 8, Primary: "a", Timeline: 4}
 	later := func(d *fakeCluster) map[string]any { // The clock of b is wrong.
-		return map[string]any{d.keys.History(): record.History{eight, {ID: 9, Primary: "b", Timeline: 5, At: "1999-01-01T00:00:00Z"}}}
+		return map[string]any{d.keys.History(): stored.History{eight, {ID: 9, Primary: "b", Timeline: 5, At: "1999-01-01T00:00:00Z"}}}
 	}
 	for name, c := range map[string]struct {
-		last     record.Term
+		last     stored.Term
 		promised uint64
 		change   func(d *fakeCluster) map[string]any
 		void     bool
 	}{
 		"no later term": {last: eight},
 		"an election without a winner": {last: eight, change: func(d *fakeCluster) map[string]any {
-			return map[string]any{d.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseFencing}}
+			return map[string]any{d.keys.FailoverState(): stored.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: stored.PhaseFencing}}
 		}},
 		"a later term":                          {last: eight, change: later, void: true},
 		"a later term that the node voted in":   {last: eight, promised: 9, change: later, void: true},
-		"another term with the same number":     {last: record.Term{ID: 8, Primary: "a", At: "2026-05-04T12:00:00Z"}, void: true},
-		"an older history":                      {last: record.Term{ID: 9, Primary: "a"}, void: true},
+		"another term with the same number":     {last: stored.Term{ID: 8, Primary: "a", At: "2026-05-04T12:00:00Z"}, void: true},
+		"an older history":                      {last: stored.Term{ID: 9, Primary: "a"}, void: true},
 		"only Promised is set":                  {promised: 8},
 		"only Promised is set, and is outdated": {promised: 8, change: later, void: true},
 		"the call is the confirmation":          {change: later},
@@ -168,7 +169,7 @@ func TestReplaceDataIsVoidAfterConflict(t *testing.T) {
 	t.Parallel()
 	d := stopped(t)
 	store := interceptedStore{d.cluster.Client("operator"), sync.OnceFunc(func() {
-		d.Put(map[string]any{d.keys.History(): d.Records().History.Value.With(record.Term{ID: 9, Primary: "b", Timeline: 5})})
+		d.Put(map[string]any{d.keys.History(): d.Records().History.Value.With(stored.Term{ID: 9, Primary: "b", Timeline: 5})})
 	})}
 	o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: d.keys})
 	require.NoError(t, err)
@@ -205,7 +206,7 @@ func TestAnnounceVoid(t *testing.T) {
 	require.Nil(t, d.Records().Generation.Value.Pending)
 	require.Equal(t, "a", d.Records().Generation.Value.Void.Node)
 	require.NoError(t, o.FinishGeneration(t.Context()))
-	require.Equal(t, record.Generation{Format: record.Format}, d.Records().Generation.Value)
+	require.Equal(t, stored.Generation{Format: stored.Format}, d.Records().Generation.Value)
 
 	require.NoError(t, o.AnnounceVoid(t.Context(), record.VoidReplacement{Node: "a"}))
 	_, err := o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))

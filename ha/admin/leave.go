@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // RecordDeparture ends the cluster for good, so that its primary can continue without an agent. No node
@@ -22,7 +23,7 @@ func (o *Operator) RecordDeparture(ctx context.Context, primary quorum.Member) e
 	if err != nil {
 		return err
 	}
-	return o.commit(ctx, write{what: "could not record the departure", plan: func(now record.Cluster) (dcs.Txn, error) {
+	return o.commit(ctx, write{what: "could not record the departure", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		if now.Departed == primary.Node {
 			return dcs.Txn{}, nil
 		}
@@ -38,7 +39,7 @@ func (o *Operator) RecordDeparture(ctx context.Context, primary quorum.Member) e
 			},
 			Then: []dcs.Op{
 				// No other node can vote, even if an operator deletes the next record.
-				{Key: keys.Quorum(), Value: record.Encode(recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: primary}))},
+				{Key: keys.Quorum(), Value: stored.Encode(recorded.Next(nonce, quorum.Config{Mode: recorded.Mode, Primary: primary}))},
 				// Every version stops acting on a record in a newer format, and no leader repairs this one.
 				{Key: keys.CurrentPromotingHost(), Value: fmt.Appendf(nil, `{"format":2,"departed":%q}`, primary.Node)},
 			},
@@ -46,13 +47,13 @@ func (o *Operator) RecordDeparture(ctx context.Context, primary quorum.Member) e
 	}})
 }
 
-func cannotDepart(now record.Cluster, primary quorum.Member) string {
+func cannotDepart(now stored.Cluster, primary quorum.Member) string {
 	switch {
 	case len(now.Errs) > 0:
 		return now.Errs[0].Error()
 	case clusterstate.Stale(now) != "":
 		return clusterstate.Stale(now)
-	case now.Quorum.Value.Primary != primary || now.Failover.Value.Phase != record.PhaseTaken:
+	case now.Quorum.Value.Primary != primary || now.Failover.Value.Phase != stored.PhaseTaken:
 		return primary.Node + " is no longer the primary"
 	case now.Generation.Value.Pending != nil:
 		return "an upgrade or a restore is in progress"

@@ -8,23 +8,24 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestDepartureIsRefused(t *testing.T) {
 	t.Parallel()
-	for name, change := range map[string]func(now record.Cluster) map[string]any{
-		"a record is unreadable": func(now record.Cluster) map[string]any {
+	for name, change := range map[string]func(now stored.Cluster) map[string]any{
+		"a record is unreadable": func(now stored.Cluster) map[string]any {
 			return map[string]any{now.Keys.Timeline(): "soon"}
 		},
-		"an election is open": func(now record.Cluster) map[string]any {
-			now.Failover.Value.Phase = record.PhaseFencing
+		"an election is open": func(now stored.Cluster) map[string]any {
+			now.Failover.Value.Phase = stored.PhaseFencing
 			return map[string]any{now.Keys.FailoverState(): now.Failover.Value}
 		},
-		"a restore is pending": func(now record.Cluster) map[string]any {
-			generation := record.Generation{Format: record.Format, Pending: &record.PendingReplacement{Node: "a"}}
+		"a restore is pending": func(now stored.Cluster) map[string]any {
+			generation := stored.Generation{Format: stored.Format, Pending: &stored.PendingReplacement{Node: "a"}}
 			return map[string]any{now.Keys.Generation(): generation}
 		},
-		"the store is stale": func(now record.Cluster) map[string]any {
+		"the store is stale": func(now stored.Cluster) map[string]any {
 			newer := clusterstate.Copy(now)
 			newer.SystemID = now.Initialize.Value
 			newer.Term++

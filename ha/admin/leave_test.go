@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestRecordDeparture(t *testing.T) {
@@ -28,5 +29,5 @@ func TestRecordDeparture(t *testing.T) {
 	after := f.Records()
 	require.Equal(t, "a", after.Departed)
 	require.Empty(t, after.Quorum.Value.Members)
-	require.ErrorIs(t, after.Errs[0], record.ErrNewer)
+	require.ErrorIs(t, after.Errs[0], stored.ErrNewer)
 }

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -61,7 +62,7 @@ func (s MaintenanceState) names(which func(MaintenanceNode) bool) []string {
 }
 
 // MaintenanceOf extracts the MaintenanceState from a cluster's records.
-func MaintenanceOf(c record.Cluster) MaintenanceState {
+func MaintenanceOf(c stored.Cluster) MaintenanceState {
 	s := MaintenanceState{
 		Mode: c.Maintenance.Mode.Value, Since: c.Maintenance.Since.Value, Primary: c.Maintenance.Master.Value,
 		Nodes: []MaintenanceNode{},
@@ -105,7 +106,7 @@ func (o *Operator) Maintenance(ctx context.Context) (MaintenanceState, error) {
 func (o *Operator) EnableMaintenance(ctx context.Context, by string) error {
 	o.awaitFollowers(ctx)
 	since := o.now()
-	err := o.commit(ctx, write{what: "enable maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {
+	err := o.commit(ctx, write{what: "enable maintenance", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.enabling(now, since)
 	}})
 	if err == nil {
@@ -121,7 +122,7 @@ func (o *Operator) awaitFollowers(ctx context.Context) {
 	const timeout = 5 * time.Second
 	ctx, cancel := timectx.With(ctx, o.cfg.Clock, timeout, "wait for the members to follow the primary")
 	defer cancel()
-	_ = o.watch(ctx, func(now record.Cluster, err error) bool { // the caller's own read reports any error
+	_ = o.watch(ctx, func(now stored.Cluster, err error) bool { // the caller's own read reports any error
 		term, noLeader := now.InOffice()
 		if err != nil || noLeader != nil || now.Maintenance.On() {
 			return true
@@ -135,7 +136,7 @@ func (o *Operator) awaitFollowers(ctx context.Context) {
 
 // membersFollow reports whether every running quorum member has reached the term and has an
 // upstream.
-func membersFollow(now record.Cluster, term uint64) bool {
+func membersFollow(now stored.Cluster, term uint64) bool {
 	for _, m := range now.Quorum.Value.Members {
 		node, present := now.Member(m.Node)
 		running := present && node.Incarnation == m.Incarnation
@@ -147,13 +148,13 @@ func membersFollow(now record.Cluster, term uint64) bool {
 	return true
 }
 
-func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
+func (o *Operator) enabling(now stored.Cluster, since string) (dcs.Txn, error) {
 	m := now.Maintenance
 	keys := o.cfg.Keys
 	state := now.Failover.Value
 	primary := now.Quorum.Value.Primary.Node
 	handedOver := now.SwitchoverState.Value == record.SwitchoverCommitted
-	targetHasWon := state.Phase == record.PhaseWon && state.ID == now.Switchover.Value.Next
+	targetHasWon := state.Phase == stored.PhaseWon && state.ID == now.Switchover.Value.Next
 	switch {
 	case m.Mode.Value == record.MaintenanceOn && m.Since.Value != "" && m.Master.Value != "":
 		return dcs.Txn{}, nil
@@ -174,7 +175,7 @@ func (o *Operator) enabling(now record.Cluster, since string) (dcs.Txn, error) {
 
 // writeMaintenance returns a transaction that writes the three maintenance records, guarded by
 // their revisions.
-func (o *Operator) writeMaintenance(m record.Maintenance, mode record.MaintenanceMode, since, primary string) dcs.Txn {
+func (o *Operator) writeMaintenance(m stored.Maintenance, mode record.MaintenanceMode, since, primary string) dcs.Txn {
 	keys := o.cfg.Keys
 	return dcs.Txn{
 		If: []dcs.Guard{
@@ -192,7 +193,7 @@ func (o *Operator) writeMaintenance(m record.Maintenance, mode record.Maintenanc
 // primary when maintenance began has confirmed that its data matches the records; see
 // AwaitMaintenance. The call has no effect if maintenance mode is off or already ending.
 func (o *Operator) DisableMaintenance(ctx context.Context) error {
-	err := o.commit(ctx, write{what: "disable maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {
+	err := o.commit(ctx, write{what: "disable maintenance", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		m := now.Maintenance
 		if !m.On() || m.Mode.Value == record.MaintenanceLeaving && m.Master.Value != "" {
 			return dcs.Txn{}, nil
@@ -215,7 +216,7 @@ func (o *Operator) DisableMaintenance(ctx context.Context) error {
 // It returns ErrRefused if that node's agent or PostgreSQL server is running. The node can then
 // confirm by itself, or must be stopped first.
 func (o *Operator) ForceMaintenanceOff(ctx context.Context) error {
-	err := o.commit(ctx, write{what: "force the end of maintenance", plan: func(now record.Cluster) (dcs.Txn, error) {
+	err := o.commit(ctx, write{what: "force the end of maintenance", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		m := now.Maintenance
 		if !m.On() {
 			return dcs.Txn{}, nil
@@ -253,7 +254,7 @@ func (o *Operator) AwaitMaintenance(ctx context.Context, on bool, progress func(
 		seen      bool
 		overtaken bool
 	)
-	err := o.watch(ctx, func(now record.Cluster, err error) bool {
+	err := o.watch(ctx, func(now stored.Cluster, err error) bool {
 		if err != nil {
 			return false
 		}
@@ -285,7 +286,7 @@ func (o *Operator) AwaitMaintenance(ctx context.Context, on bool, progress func(
 // runs an older version prevents the flag from being set. If ctx is done, it returns the cause of
 // ctx.
 func (o *Operator) AwaitPause(ctx context.Context, on bool) error {
-	err := o.watch(ctx, func(now record.Cluster, err error) bool {
+	err := o.watch(ctx, func(now stored.Cluster, err error) bool {
 		return err == nil && now.Maintenance.On() == on && now.Config.Value.Pause == now.ShowsPause()
 	})
 	if err != nil {

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestMaintenanceAfterSwitchover verifies that the members can follow the new primary before
@@ -24,7 +24,7 @@ func TestMaintenanceAfterSwitchover(t *testing.T) {
 			time.Sleep(time.Second)
 			require.False(t, d.Records().Maintenance.On())
 
-			following := record.Member{Format: 1, Incarnation: "1", Pledge: 9, Upstream: "b"}
+			following := stored.Member{Format: 1, Incarnation: "1", Pledge: 9, Upstream: "b"}
 			former := following
 			if !follows {
 				former.Upstream = ""

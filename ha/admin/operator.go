@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
 )
@@ -60,7 +61,7 @@ type OperatorConfig struct {
 // concurrent use.
 type Operator struct {
 	cfg    OperatorConfig
-	reader *record.Reader // caches records across repeated reads
+	reader *stored.Reader // caches records across repeated reads
 }
 
 // NewOperator validates cfg and returns an Operator. It does not contact the store.
@@ -76,7 +77,7 @@ func NewOperator(cfg OperatorConfig) (*Operator, error) {
 		return nil, fmt.Errorf("operator: %w", err)
 	}
 	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
-	return &Operator{cfg: cfg, reader: record.NewReader(cfg.Keys)}, nil
+	return &Operator{cfg: cfg, reader: stored.NewReader(cfg.Keys)}, nil
 }
 
 // now returns the current time in the format used in records.
@@ -86,12 +87,12 @@ func (o *Operator) request(ctx context.Context, what string) (context.Context, c
 	return timectx.With(ctx, o.cfg.Clock, o.cfg.Timing.Request, what)
 }
 
-func (o *Operator) read(ctx context.Context) (record.Cluster, error) {
+func (o *Operator) read(ctx context.Context) (stored.Cluster, error) {
 	ctx, cancel := o.request(ctx, "reading the records")
 	defer cancel()
 	kvs, err := clusterstate.List(ctx, o.cfg.Store, o.cfg.Keys)
 	if err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
 	return o.reader.Parse(kvs), nil
 }
@@ -100,7 +101,7 @@ func (o *Operator) read(ctx context.Context) (record.Cluster, error) {
 // prefix, and at least once per Timing.Observe, until the callback returns true. Temporary read
 // errors are passed to the callback. watch returns the cause of ctx if ctx is done, or the store's
 // error if that error is permanent.
-func (o *Operator) watch(ctx context.Context, check func(record.Cluster, error) (done bool)) error {
+func (o *Operator) watch(ctx context.Context, check func(stored.Cluster, error) (done bool)) error {
 	changed := make(chan struct{}, 1)
 	wake := func() {
 		select {

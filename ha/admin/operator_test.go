@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/switchover"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/internal/test/storefault"
 	"github.com/pghad/pghad/internal/timing"
@@ -108,21 +109,21 @@ func TestCheckSwitchover(t *testing.T) {
 		{
 			"another is in progress", "c",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.SwitchoverState(): "preparing", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Target: members[1]}}
+				return map[string]any{d.keys.SwitchoverState(): "preparing", d.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a", Target: members[1]}}
 			},
 			"switchover refused: another switchover from a to b is in phase preparing",
 		},
 		{
 			"another is requested", "c",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a"}}
+				return map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a"}}
 			},
 			"switchover refused: another switchover from a to the best candidate is in phase scheduled",
 		},
 		{
 			"previous one has ended", "",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.SwitchoverState(): "failed", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a"}}
+				return map[string]any{d.keys.SwitchoverState(): "failed", d.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a"}}
 			}, "",
 		},
 		{
@@ -140,21 +141,21 @@ func TestCheckSwitchover(t *testing.T) {
 		{
 			"nofailover", "b",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.Member("b"): record.Member{Incarnation: "1", NoFailover: true}}
+				return map[string]any{d.keys.Member("b"): stored.Member{Incarnation: "1", NoFailover: true}}
 			},
 			"nofailover",
 		},
 		{
 			"below its minimum recovery point", "b",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.Member("b"): record.Member{Incarnation: "1", Floor: &pg.Position{Timeline: 4, LSN: 1}}}
+				return map[string]any{d.keys.Member("b"): stored.Member{Incarnation: "1", Floor: &pg.Position{Timeline: 4, LSN: 1}}}
 			},
 			"switchover refused: the clone on b is not consistent yet",
 		},
 		{
 			"new incarnation", "b",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.Member("b"): record.Member{Incarnation: "2"}}
+				return map[string]any{d.keys.Member("b"): stored.Member{Incarnation: "2"}}
 			},
 			"agent of b",
 		},
@@ -169,20 +170,20 @@ func TestCheckSwitchover(t *testing.T) {
 		},
 		{
 			"it does not stream", "b",
-			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.ReplicsInfo(): record.ReplicsInfo{}} },
+			func(d *fakeCluster) map[string]any { return map[string]any{d.keys.ReplicsInfo(): stored.ReplicsInfo{}} },
 			"switchover refused: b is not streaming from a",
 		},
 		{
 			"report from a former primary", "",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.Status(): record.Status{Term: 7, Leader: "a"}}
+				return map[string]any{d.keys.Status(): stored.Status{Term: 7, Leader: "a"}}
 			},
 			"switchover refused: b is not streaming from a; c is not streaming from a",
 		},
 		{
 			"a lone primary", "",
 			func(d *fakeCluster) map[string]any {
-				return map[string]any{d.keys.Quorum(): record.Quorum{Version: 1, Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0]}}}
+				return map[string]any{d.keys.Quorum(): stored.Quorum{Version: 1, Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0]}}}
 			},
 			"switchover refused: a is the only recorded node, so there is no node to switch over to",
 		},
@@ -250,9 +251,9 @@ func TestPreviewNamesCopies(t *testing.T) {
 		return &record.Progress{How: "clone", From: address, Done: 1, Total: 4}
 	}
 	d.Put(map[string]any{
-		d.keys.Member("a"): record.Member{Format: 1, Role: "primary", Incarnation: "1", ConnURL: "postgres://10.0.0.1:5432/postgres"},
-		d.keys.Member("d"): record.Member{Format: 1, Progress: from("10.0.0.1:5432")},
-		d.keys.Member("e"): record.Member{Format: 1, Progress: from("10.0.0.2:5432")},
+		d.keys.Member("a"): stored.Member{Format: 1, Role: "primary", Incarnation: "1", ConnURL: "postgres://10.0.0.1:5432/postgres"},
+		d.keys.Member("d"): stored.Member{Format: 1, Progress: from("10.0.0.1:5432")},
+		d.keys.Member("e"): stored.Member{Format: 1, Progress: from("10.0.0.2:5432")},
 	})
 	preview, err := o.PreviewSwitchover(t.Context(), admin.SwitchoverRequest{To: "b"})
 	require.NoError(t, err)
@@ -268,7 +269,7 @@ func TestScheduleSwitchover(t *testing.T) {
 		require.NoError(t, err)
 		now := d.Records()
 		require.Equal(t, record.SwitchoverScheduled, now.SwitchoverState.Value)
-		require.Equal(t, record.Switchover{
+		require.Equal(t, stored.Switchover{
 			Format: 1, Hostname: "a", Timeline: 4, Destination: "c", ID: id, By: "jo", At: "2000-01-01T00:00:00Z",
 		}, now.Switchover.Value)
 
@@ -303,7 +304,7 @@ func TestScheduleSwitchoverForATime(t *testing.T) {
 		require.NoError(t, err)
 		now := d.Records()
 		require.Equal(t, record.SwitchoverScheduled, now.SwitchoverState.Value)
-		require.Equal(t, record.Switchover{
+		require.Equal(t, stored.Switchover{
 			Format: 1, Destination: "c", ID: id, By: "jo", At: "2000-01-01T00:00:00Z",
 			Due: time.Date(2000, 1, 1, 1, 0, 0, 0, time.UTC), Tolerance: record.Duration(5 * time.Minute),
 		}, now.Switchover.Value)
@@ -360,7 +361,7 @@ func TestScheduleSwitchoverRechecks(t *testing.T) {
 		{"leader is gone", func(d *fakeCluster) { d.Put(map[string]any{d.keys.Leader(): nil}) }, admin.SwitchoverRequest{}, "switchover refused: no node holds the leader lock"},
 		{"maintenance", func(d *fakeCluster) { d.Put(map[string]any{d.keys.Maintenance(): "enable"}) }, admin.SwitchoverRequest{}, "switchover refused: maintenance mode is on"},
 		{"scheduled by hand", func(d *fakeCluster) {
-			d.Put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "c"}})
+			d.Put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a", Destination: "c"}})
 		}, admin.SwitchoverRequest{}, "switchover refused: another switchover from a to c is in phase scheduled"},
 		{"only the previous switchover's record changes", func(d *fakeCluster) {
 			d.Put(map[string]any{d.keys.SwitchoverState(): "", d.keys.SwitchoverMaster(): ""})
@@ -469,7 +470,7 @@ func TestScheduleSwitchoverOverwritten(t *testing.T) {
 			if sent++; sent == 1 {
 				return storefault.Fault{Mute: true}
 			}
-			d.Put(map[string]any{d.keys.SwitchoverState(): "done", d.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
+			d.Put(map[string]any{d.keys.SwitchoverState(): "done", d.keys.SwitchoverMaster(): stored.Switchover{ID: "other"}})
 			return storefault.Fault{}
 		})
 		_, err := o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
@@ -661,7 +662,7 @@ func TestAwaitSwitchoverThatFails(t *testing.T) {
 		require.False(t, got.result.RolledBack())
 		require.Equal(t, "b", got.result.Leader)
 
-		d.Put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
+		d.Put(map[string]any{d.keys.SwitchoverState(): "scheduled", d.keys.SwitchoverMaster(): stored.Switchover{ID: "other"}})
 		got = <-await(t.Context(), o, id)
 		require.ErrorIs(t, got.err, admin.ErrOvertaken)
 	})
@@ -792,13 +793,13 @@ func TestMaintenanceRefused(t *testing.T) {
 		d.Put(map[string]any{
 			d.keys.Leader():           nil,
 			d.keys.SwitchoverState():  "committed",
-			d.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Target: members[1], Next: 9},
-			d.keys.FailoverState():    record.FailoverState{ID: 9, Phase: record.PhaseWon, Winner: members[1]},
+			d.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a", Target: members[1], Next: 9},
+			d.keys.FailoverState():    stored.FailoverState{ID: 9, Phase: stored.PhaseWon, Winner: members[1]},
 		})
 		err := o.EnableMaintenance(t.Context(), "")
 		require.ErrorIs(t, err, admin.ErrRefused)
 		require.EqualError(t, err, "maintenance refused: a switchover from a to b is about to complete; try again afterward")
-		d.Put(map[string]any{d.keys.FailoverState(): record.FailoverState{ID: 10, Phase: record.PhaseFencing}})
+		d.Put(map[string]any{d.keys.FailoverState(): stored.FailoverState{ID: 10, Phase: stored.PhaseFencing}})
 		require.NoError(t, o.EnableMaintenance(t.Context(), ""), "the switchover was superseded by an election")
 
 		empty, err := record.NewKeys("service", "empty")
@@ -912,9 +913,9 @@ func TestAwaitMaintenance(t *testing.T) {
 		d := newFakeCluster(t)
 		o, _ := d.operator("o")
 		say := func(node string, keeps bool) {
-			d.Put(map[string]any{d.keys.Member(node): record.Member{Incarnation: "1", Maintenance: keeps, Why: "says " + node}})
+			d.Put(map[string]any{d.keys.Member(node): stored.Member{Incarnation: "1", Maintenance: keeps, Why: "says " + node}})
 		}
-		d.Put(map[string]any{d.keys.Member("c"): nil, d.keys.Member("x"): record.Member{}})
+		d.Put(map[string]any{d.keys.Member("c"): nil, d.keys.Member("x"): stored.Member{}})
 		require.NoError(t, o.EnableMaintenance(t.Context(), ""))
 
 		var reported [][]string

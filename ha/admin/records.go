@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // RebuildRequest requests new records for a cluster whose store was emptied or restored from a
@@ -23,9 +24,9 @@ type RebuildRequest struct {
 // have cached.
 type RebuildProposal struct {
 	SystemID string
-	Quorum   record.Quorum
-	Failover record.FailoverState
-	History  record.History
+	Quorum   stored.Quorum
+	Failover stored.FailoverState
+	History  stored.History
 	Config   *record.Config // the cluster-wide configuration, if the store has lost it
 	Said     []string       // the nodes that reported newer cached records, sorted
 	Silent   []string       // the recorded nodes that did not report, sorted
@@ -35,7 +36,7 @@ type RebuildProposal struct {
 	// on again by restoring a backup of the store that was taken during earlier maintenance.
 	Maintenance bool
 
-	now record.Cluster // the store contents that the proposal is based on
+	now stored.Cluster // the store contents that the proposal is based on
 }
 
 func proposalOf(r clusterstate.Rebuild) RebuildProposal {
@@ -83,12 +84,12 @@ func (o *Operator) ProposeRecords(ctx context.Context, req RebuildRequest) (Rebu
 func (o *Operator) WriteRecords(ctx context.Context, p RebuildProposal) error {
 	err := o.commit(ctx, write{
 		what: "rebuild the records", previewed: true,
-		plan: func(record.Cluster) (dcs.Txn, error) { return p.txn(o.cfg.Keys), nil },
-		applied: func(now record.Cluster) bool {
+		plan: func(stored.Cluster) (dcs.Txn, error) { return p.txn(o.cfg.Keys), nil },
+		applied: func(now stored.Cluster) bool {
 			term, ok := now.History.Value.Find(p.Failover.ID) // the entry remains even after another node becomes the leader
-			return ok && term.Cause == record.CauseRebuilt && term.Primary == p.Quorum.Primary.Node
+			return ok && term.Cause == stored.CauseRebuilt && term.Primary == p.Quorum.Primary.Node
 		},
-		lost: func(before, now record.Cluster) bool { return now.History.Revision == before.History.Revision },
+		lost: func(before, now stored.Cluster) bool { return now.History.Revision == before.History.Revision },
 	})
 	if err == nil {
 		o.cfg.Logger.WarnContext(ctx, "records rebuilt by an operator", "quorum", p.Quorum.String(), "version", p.Quorum.Version, "election", p.Failover.ID)

@@ -11,16 +11,17 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // remembered returns the cached records of nodes a, b and c in a cluster whose store is empty.
-func remembered() map[string]*record.Remembered {
-	info := map[string]*record.Remembered{}
+func remembered() map[string]*stored.Remembered {
+	info := map[string]*stored.Remembered{}
 	for _, name := range []string{"a", "b", "c"} {
-		info[name] = &record.Remembered{
+		info[name] = &stored.Remembered{
 			SystemID: "7301", Term: 9, TermNonce: "nine", Why: "the store is empty",
-			Quorum: record.Quorum{Format: 1, Version: 12, Nonce: "q", Config: recordedABC()},
-			History: record.History{
+			Quorum: stored.Quorum{Format: 1, Version: 12, Nonce: "q", Config: recordedABC()},
+			History: stored.History{
 				{ID: 7, Primary: "b", Timeline: 2, Parent: 1, SwitchAt: 0x4000000}, {ID: 9, Primary: "a", Timeline: 3, Parent: 2, SwitchAt: 0x5000000},
 			},
 		}
@@ -31,20 +32,20 @@ func remembered() map[string]*record.Remembered {
 func TestRebuildRecords(t *testing.T) {
 	t.Parallel()
 	type world struct {
-		info    map[string]*record.Remembered
-		members map[string]record.Member
+		info    map[string]*stored.Remembered
+		members map[string]stored.Member
 		store   map[string]any
 		req     admin.RebuildRequest
 	}
 	for name, c := range map[string]struct {
 		change func(*world)
 		refuse string
-		check  func(*testing.T, record.Cluster)
+		check  func(*testing.T, stored.Cluster)
 	}{
-		"all keys are gone": {check: func(t *testing.T, now record.Cluster) {
+		"all keys are gone": {check: func(t *testing.T, now stored.Cluster) {
 			require.Greater(t, now.Failover.Value.ID, uint64(100), "the term must exceed any that an offline node may have seen")
 			require.Greater(t, now.Quorum.Value.Version, uint64(100))
-			require.Equal(t, record.CauseRebuilt, now.History.Value[2].Cause)
+			require.Equal(t, stored.CauseRebuilt, now.History.Value[2].Cause)
 			require.Len(t, now.History.Value, 3)
 		}},
 		"a node has promised a higher term": {
@@ -53,7 +54,7 @@ func TestRebuildRecords(t *testing.T) {
 				c.Pledge = 20
 				w.members["c"] = c
 			},
-			check: func(t *testing.T, now record.Cluster) { require.Greater(t, now.Failover.Value.ID, uint64(20)) },
+			check: func(t *testing.T, now stored.Cluster) { require.Greater(t, now.Failover.Value.ID, uint64(20)) },
 		},
 		"one node has older records": {
 			change: func(w *world) {
@@ -62,46 +63,46 @@ func TestRebuildRecords(t *testing.T) {
 				w.info["c"].Term, w.info["c"].TermNonce = 7, "seven"
 				w.info["c"].History = w.info["c"].History[:1]
 			},
-			check: func(t *testing.T, now record.Cluster) { require.Equal(t, "a.1", now.Quorum.Value.Primary.String()) },
+			check: func(t *testing.T, now stored.Cluster) { require.Equal(t, "a.1", now.Quorum.Value.Primary.String()) },
 		},
 		"outdated store with a pending switchover": {
 			change: func(w *world) {
 				w.store["initialize"], w.store["switchover/state"] = "7301", "scheduled"
-				w.store["quorum"] = record.Quorum{Format: 1, Version: 3, Nonce: "o", Config: recordedABC()}
+				w.store["quorum"] = stored.Quorum{Format: 1, Version: 3, Nonce: "o", Config: recordedABC()}
 			},
-			check: func(t *testing.T, now record.Cluster) {
+			check: func(t *testing.T, now stored.Cluster) {
 				require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value)
 			},
 		},
 		"the store shows a quorum that no node has seen": {
 			change: func(w *world) {
-				w.store["quorum"] = record.Quorum{Format: 1, Version: 13, Nonce: "n", Config: recordedABC()}
+				w.store["quorum"] = stored.Quorum{Format: 1, Version: 13, Nonce: "n", Config: recordedABC()}
 			},
 			refuse: "/service/test/quorum has version 13, which is newer than any cached by a node (version 12)",
 		},
 		"the leader has written the cached quorum back": {
 			change: func(w *world) {
-				w.store["quorum"] = record.Quorum{Format: 1, Version: 23, Nonce: "n", Config: recordedABC()}
+				w.store["quorum"] = stored.Quorum{Format: 1, Version: 23, Nonce: "n", Config: recordedABC()}
 			},
-			check: func(t *testing.T, now record.Cluster) { require.Greater(t, now.Quorum.Value.Version, uint64(23)) },
+			check: func(t *testing.T, now stored.Cluster) { require.Greater(t, now.Quorum.Value.Version, uint64(23)) },
 		},
 		"the leader has written back a quorum that no node has seen": {
 			change: func(w *world) {
 				weaker := recordedABC()
 				weaker.K = 0
-				w.store["quorum"] = record.Quorum{Format: 1, Version: 23, Nonce: "n", Config: weaker}
+				w.store["quorum"] = stored.Quorum{Format: 1, Version: 23, Nonce: "n", Config: weaker}
 			},
 			refuse: "/service/test/quorum has version 23, which is newer than any cached by a node (version 12)",
 		},
 		"the store shows another quorum of the same version": {
 			change: func(w *world) {
-				w.store["quorum"] = record.Quorum{Format: 1, Version: 12, Nonce: "n", Config: recordedABC()}
+				w.store["quorum"] = stored.Quorum{Format: 1, Version: 12, Nonce: "n", Config: recordedABC()}
 			},
 			refuse: "/service/test/quorum (version 12) differs from the nodes' cached copy",
 		},
 		"only `initialize` is gone": {
 			change: func(w *world) { w.store["quorum"] = w.info["a"].Quorum },
-			check:  func(t *testing.T, now record.Cluster) { require.Equal(t, "7301", now.Initialize.Value) },
+			check:  func(t *testing.T, now stored.Cluster) { require.Equal(t, "7301", now.Initialize.Value) },
 		},
 		"no node has newer records": {
 			change: func(w *world) { clear(w.info) }, refuse: "no node reports newer records",
@@ -118,7 +119,7 @@ func TestRebuildRecords(t *testing.T) {
 		},
 		"the primary is declared permanently down": {
 			change: func(w *world) { delete(w.info, "a"); w.req.Without = []string{"a"} },
-			check:  func(t *testing.T, now record.Cluster) { require.Greater(t, now.Quorum.Value.Version, uint64(12)) },
+			check:  func(t *testing.T, now stored.Cluster) { require.Greater(t, now.Quorum.Value.Version, uint64(12)) },
 		},
 		// The winner of that election is offline and may have used another quorum.
 		"a node has voted in an unknown election": {
@@ -134,7 +135,7 @@ func TestRebuildRecords(t *testing.T) {
 			change: func(w *world) {
 				w.info["a"].Maintenance = true
 			},
-			check: func(t *testing.T, now record.Cluster) {
+			check: func(t *testing.T, now stored.Cluster) {
 				require.True(t, now.Maintenance.On(), "a partitioned primary relies on maintenance mode")
 				require.Equal(t, "a", now.Maintenance.Master.Value)
 			},
@@ -143,11 +144,11 @@ func TestRebuildRecords(t *testing.T) {
 			change: func(w *world) {
 				w.info["b"].Maintenance = true
 			},
-			check: func(t *testing.T, now record.Cluster) { require.False(t, now.Maintenance.On()) },
+			check: func(t *testing.T, now stored.Cluster) { require.False(t, now.Maintenance.On()) },
 		},
 		"store backup from maintenance that has ended": {
 			change: func(w *world) { w.store["maintenance"], w.store["maintenance/master"] = "enable", "a" },
-			check: func(t *testing.T, now record.Cluster) {
+			check: func(t *testing.T, now stored.Cluster) {
 				require.False(t, now.Maintenance.On())
 				require.Empty(t, now.Maintenance.Master.Value)
 			},
@@ -158,7 +159,7 @@ func TestRebuildRecords(t *testing.T) {
 				delete(w.info, "a")
 				w.req.Without = []string{"a"}
 			},
-			check: func(t *testing.T, now record.Cluster) { require.True(t, now.Maintenance.On()) },
+			check: func(t *testing.T, now stored.Cluster) { require.True(t, now.Maintenance.On()) },
 		},
 		"a new incarnation does not count as the member": {
 			change: func(w *world) {
@@ -183,11 +184,11 @@ func TestRebuildRecords(t *testing.T) {
 			change: func(w *world) {
 				w.info["c"].TermNonce, w.info["c"].History = "x", w.info["c"].History[:1]
 			},
-			check: func(t *testing.T, now record.Cluster) { require.Len(t, now.History.Value, 3) },
+			check: func(t *testing.T, now stored.Cluster) { require.Len(t, now.History.Value, 3) },
 		},
 		"a node was leader on the outdated store and reused a timeline": {
 			change: func(w *world) {
-				w.info["c"].History = append(w.info["c"].History[:1:1], record.Term{ID: 10, Primary: "c", Timeline: 3, Parent: 2, SwitchAt: 0x5000000})
+				w.info["c"].History = append(w.info["c"].History[:1:1], stored.Term{ID: 10, Primary: "c", Timeline: 3, Parent: 2, SwitchAt: 0x5000000})
 			},
 			refuse: "timeline 3 was started by both a (term 9) and c (term 10)",
 		},
@@ -197,7 +198,7 @@ func TestRebuildRecords(t *testing.T) {
 		},
 		"conflicting terms with one node excluded": {
 			change: func(w *world) { w.info["c"].History[0].Primary, w.req.Without = "c", []string{"c"} },
-			check:  func(t *testing.T, now record.Cluster) { require.Equal(t, "b", now.History.Value[0].Primary) },
+			check:  func(t *testing.T, now stored.Cluster) { require.Equal(t, "b", now.History.Value[0].Primary) },
 		},
 		"timeline missing from the history": {
 			change: func(w *world) {
@@ -212,7 +213,7 @@ func TestRebuildRecords(t *testing.T) {
 		},
 		"leader lock from an outdated store": {
 			change: func(w *world) { w.store["leader"], w.store["leader.twin"] = "a", "a" },
-			check: func(t *testing.T, now record.Cluster) {
+			check: func(t *testing.T, now stored.Cluster) {
 				require.False(t, now.Leader.Held())
 				require.True(t, now.LeaderTwin.Held(), "a has not released the lock yet")
 			},
@@ -220,9 +221,9 @@ func TestRebuildRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := &world{info: remembered(), members: map[string]record.Member{}, store: map[string]any{}}
+			w := &world{info: remembered(), members: map[string]stored.Member{}, store: map[string]any{}}
 			for node := range w.info {
-				w.members[node] = record.Member{Format: 1, Incarnation: "1", Timeline: 3, Pledge: 9}
+				w.members[node] = stored.Member{Format: 1, Incarnation: "1", Timeline: 3, Pledge: 9}
 			}
 			if c.change != nil {
 				c.change(w)
@@ -238,7 +239,7 @@ func TestRebuildRecords(t *testing.T) {
 			for key, value := range w.store {
 				data, ok := value.(string)
 				if !ok {
-					data = string(record.Encode(value))
+					data = string(stored.Encode(value))
 				}
 				_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Prefix() + key, Value: []byte(data)}}})
 				require.NoError(t, err)
@@ -257,7 +258,7 @@ func TestRebuildRecords(t *testing.T) {
 			require.NoError(t, err)
 			require.Empty(t, now.Errs)
 			require.NoError(t, now.Quorum.Value.Validate())
-			require.Equal(t, record.PhaseTaken, now.Failover.Value.Phase)
+			require.Equal(t, stored.PhaseTaken, now.Failover.Value.Phase)
 			require.Equal(t, quorum.ModeQuorum, now.Quorum.Value.Mode)
 			c.check(t, now)
 			require.ErrorIs(t, o.WriteRecords(t.Context(), admin.RebuildProposal{}), dcs.ErrConflict, "existing records must not be overwritten")

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // RemoveNode removes a dead or retired node from the cluster. The primary takes it out of the
@@ -20,8 +21,8 @@ import (
 // It returns ErrRefused if the node is unknown, running or the recorded primary, or if a cluster
 // that is not a standby cluster has no leader.
 func (o *Operator) RemoveNode(ctx context.Context, node, by string) error {
-	removal := record.Removal{Format: record.Format, By: by, At: o.cfg.Wall().UTC()}
-	err := o.commit(ctx, write{what: "remove " + node, plan: func(now record.Cluster) (dcs.Txn, error) {
+	removal := stored.Removal{Format: stored.Format, By: by, At: o.cfg.Wall().UTC()}
+	err := o.commit(ctx, write{what: "remove " + node, plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.removing(now, node, removal)
 	}})
 	if err == nil {
@@ -30,7 +31,7 @@ func (o *Operator) RemoveNode(ctx context.Context, node, by string) error {
 	return err
 }
 
-func (o *Operator) removing(now record.Cluster, node string, removal record.Removal) (dcs.Txn, error) {
+func (o *Operator) removing(now stored.Cluster, node string, removal stored.Removal) (dcs.Txn, error) {
 	if slices.Contains(now.Removed(), node) {
 		return dcs.Txn{}, nil
 	}
@@ -42,12 +43,12 @@ func (o *Operator) removing(now record.Cluster, node string, removal record.Remo
 		If: []dcs.Guard{
 			{Key: keys.Member(node), Absent: true}, {Key: keys.Alive(node), Absent: true}, now.Quorum.Guard(keys.Quorum()),
 		},
-		Then: []dcs.Op{{Key: keys.Removed(node), Value: record.Encode(removal)}},
+		Then: []dcs.Op{{Key: keys.Removed(node), Value: stored.Encode(removal)}},
 	}, nil
 }
 
 // notRemovable explains why a node cannot be removed now and what to do, or returns "".
-func notRemovable(now record.Cluster, node string) string {
+func notRemovable(now stored.Cluster, node string) string {
 	if err := record.ValidName("node", node); err != nil {
 		return err.Error()
 	}
@@ -72,7 +73,7 @@ func notRemovable(now record.Cluster, node string) string {
 func (o *Operator) AwaitRemoval(ctx context.Context, node string, progress func(tracker string)) error {
 	back := false
 	last := ""
-	err := o.watch(ctx, func(now record.Cluster, err error) bool {
+	err := o.watch(ctx, func(now stored.Cluster, err error) bool {
 		if err != nil {
 			return false
 		}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestRemoveNode(t *testing.T) {
@@ -26,10 +26,10 @@ func TestRemoveNode(t *testing.T) {
 		"unknown node": {node: "z", prepare: gone, refused: "unknown node z; the nodes are a, b, c"},
 		"already removed": {node: "c", prepare: func(d *fakeCluster) {
 			gone(d)
-			d.Put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
+			d.Put(map[string]any{d.keys.Removed("c"): stored.Removal{Format: 1}})
 		}},
 		"rejoined after removal": {node: "c", prepare: func(d *fakeCluster) {
-			d.Put(map[string]any{d.keys.Removed("c"): record.Removal{Format: 1}})
+			d.Put(map[string]any{d.keys.Removed("c"): stored.Removal{Format: 1}})
 		}, refused: "c is running"},
 		"alive":            {node: "b", prepare: gone, refused: "b is running"},
 		"server alive":     {node: "c", prepare: func(d *fakeCluster) { gone(d); d.Put(map[string]any{d.keys.Alive("c"): "c"}) }, refused: "c is running"},
@@ -38,8 +38,8 @@ func TestRemoveNode(t *testing.T) {
 		"standby cluster": {node: "c", prepare: func(d *fakeCluster) {
 			gone(d)
 			d.Put(map[string]any{
-				d.keys.Leader(): nil, d.keys.StandbyLeader(): "a", d.keys.Quorum(): d.Records().Quorum.Value.Follow("s", record.Standby{}),
-				d.keys.Status(): record.Status{Format: 1, Leader: "a", Nodes: map[string]record.NodeStatus{"c": {}}},
+				d.keys.Leader(): nil, d.keys.StandbyLeader(): "a", d.keys.Quorum(): d.Records().Quorum.Value.Follow("s", stored.Standby{}),
+				d.keys.Status(): stored.Status{Format: 1, Leader: "a", Nodes: map[string]stored.NodeStatus{"c": {}}},
 			})
 		}},
 		"invalid name": {node: "C!", prepare: gone, refused: "node name"},
@@ -77,9 +77,9 @@ func TestAwaitRemoval(t *testing.T) {
 			ended <- o.AwaitRemoval(t.Context(), "c", func(tracker string) { info = append(info, tracker) })
 		}()
 		synctest.Wait()
-		d.Put(map[string]any{d.keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Tracker: "removing c.1"}})
+		d.Put(map[string]any{d.keys.Status(): stored.Status{Format: 1, Term: 8, Leader: "a", Tracker: "removing c.1"}})
 		time.Sleep(2 * time.Second)
-		d.Put(map[string]any{d.keys.Quorum(): record.Quorum{
+		d.Put(map[string]any{d.keys.Quorum(): stored.Quorum{
 			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:2], K: 1},
 		}})
 		require.NoError(t, <-ended)
@@ -88,7 +88,7 @@ func TestAwaitRemoval(t *testing.T) {
 		d.Put(map[string]any{d.keys.Member("b"): nil})
 		go func() { ended <- o.AwaitRemoval(t.Context(), "b", nil) }()
 		synctest.Wait()
-		d.Put(map[string]any{d.keys.Member("b"): record.Member{Format: 1, Incarnation: "2"}})
+		d.Put(map[string]any{d.keys.Member("b"): stored.Member{Format: 1, Incarnation: "2"}})
 		require.ErrorIs(t, <-ended, admin.ErrOvertaken)
 
 		d.Put(map[string]any{d.keys.Member("b"): nil})

@@ -7,17 +7,17 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // unrecorded returns the candidate's WAL position if the candidate's data is not in the quorum
 // record. If candidate is "", it returns the best node with such data, but only if none of the
 // copies in the quorum record is left.
-func unrecorded(now record.Cluster, candidate string) (clusterstate.NodePosition, bool) {
+func unrecorded(now stored.Cluster, candidate string) (clusterstate.NodePosition, bool) {
 	if candidate == "" && !clusterstate.NoRecordedDataLeft(now) {
 		return clusterstate.NodePosition{}, false
 	}
@@ -31,7 +31,7 @@ func unrecorded(now record.Cluster, candidate string) (clusterstate.NodePosition
 
 // nonVoter returns the candidate if it is running and has data but no vote with a position. If its
 // server reports no position, the result has the last one that is known.
-func nonVoter(now record.Cluster, candidate string, known map[quorum.Member]pg.Position) (clusterstate.NodePosition, bool) {
+func nonVoter(now stored.Cluster, candidate string, known map[quorum.Member]pg.Position) (clusterstate.NodePosition, bool) {
 	for _, h := range clusterstate.NonVoters(now) {
 		if h.Member.Node == candidate {
 			h.Position = cmp.Or(h.Position, known[h.Member], pg.Position{Timeline: now.Timeline.Value})
@@ -55,11 +55,11 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 	winner := shown.Override.Winner
 	recorded := now.Quorum.Value
 	next := recorded.Next(nonce, recorded.Alone(winner))
-	state := record.FailoverState{
-		Format:     record.Format,
+	state := stored.FailoverState{
+		Format:     stored.Format,
 		ID:         nextElectionID(now),
 		Nonce:      nonce,
-		Phase:      record.PhaseTaken,
+		Phase:      stored.PhaseTaken,
 		Manager:    by,
 		Electorate: next.D(),
 		Winner:     winner,
@@ -67,13 +67,13 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 		Loss:       shown.Loss(),
 		Reason:     fmt.Sprintf("%s chose the data of %s to replace all other copies", by, winner.Node),
 	}
-	term := record.Term{
+	term := stored.Term{
 		ID:       state.ID,
 		Primary:  winner.Node,
 		Timeline: shown.Override.Position.Timeline,
 		At:       state.Opened,
 		Loss:     state.Loss,
-		Cause:    record.CauseOperator,
+		Cause:    stored.CauseOperator,
 	}
 	if now.Failover.Value.Open() { // The winner catches up from the voters in this report.
 		plan := election.Plan{Code: election.CodeOperator, Winner: winner, Why: state.Reason}
@@ -83,20 +83,20 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 	txn := dcs.Txn{
 		If: append(electionGuards(now, keys), now.History.Guard(keys.History())),
 		Then: []dcs.Op{
-			{Key: keys.Quorum(), Value: record.Encode(next)},
-			{Key: keys.FailoverState(), Value: record.Encode(state)},
-			{Key: keys.History(), Value: record.Encode(now.Began(term))},
+			{Key: keys.Quorum(), Value: stored.Encode(next)},
+			{Key: keys.FailoverState(), Value: stored.Encode(state)},
+			{Key: keys.History(), Value: stored.Encode(now.Began(term))},
 		},
 	}
 	req.reserveTimelines(&txn, now, shown.Override.Position)
 	err = o.commit(ctx, write{
 		what: "record the replacement data", previewed: true,
-		plan: func(record.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now record.Cluster) bool {
+		plan: func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		applied: func(now stored.Cluster) bool {
 			_, ok := now.History.Value.Find(state.ID)
 			return ok
 		},
-		lost: func(before, now record.Cluster) bool { return now.History.Revision == before.History.Revision },
+		lost: func(before, now stored.Cluster) bool { return now.History.Revision == before.History.Revision },
 	})
 	if err == nil {
 		o.cfg.Logger.WarnContext(ctx, "operator chose one node's data to replace all other copies", "primary", winner.String(), "by", by)

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // RevokeCertificates revokes all certificates that pghad init and pghad bundle have issued to a node
@@ -19,7 +20,7 @@ import (
 // It returns ErrRefused if the node is running, or if a running node uses one of its certificates.
 func (o *Operator) RevokeCertificates(ctx context.Context, node string) error {
 	var before time.Time // It is chosen once, so that a retry recognizes its own write.
-	err := o.commit(ctx, write{what: "revoke the certificates of " + node, plan: func(now record.Cluster) (dcs.Txn, error) {
+	err := o.commit(ctx, write{what: "revoke the certificates of " + node, plan: func(now stored.Cluster) (dcs.Txn, error) {
 		if why := notRevocable(now, node); why != "" {
 			return dcs.Txn{}, fmt.Errorf("revocation %w: %s", ErrRefused, why)
 		}
@@ -31,12 +32,12 @@ func (o *Operator) RevokeCertificates(ctx context.Context, node string) error {
 		if !revoked.Before[node].Before(before) {
 			return dcs.Txn{}, nil
 		}
-		value.Format = record.Format
+		value.Format = stored.Format
 		value.RevokedBefore = revoked.Merge(map[string]time.Time{node: before}).Before
 		keys := o.cfg.Keys
 		return dcs.Txn{
 			If:   []dcs.Guard{{Key: keys.Member(node), Absent: true}, {Key: keys.Alive(node), Absent: true}, now.Certificates.Guard(keys.Certificates())},
-			Then: []dcs.Op{{Key: keys.Certificates(), Value: record.Encode(value)}},
+			Then: []dcs.Op{{Key: keys.Certificates(), Value: stored.Encode(value)}},
 		}, nil
 	}})
 	if err == nil {
@@ -46,7 +47,7 @@ func (o *Operator) RevokeCertificates(ctx context.Context, node string) error {
 }
 
 // notRevocable explains why the certificates of a node cannot be revoked now, or returns "".
-func notRevocable(now record.Cluster, node string) string {
+func notRevocable(now stored.Cluster, node string) string {
 	if err := record.ValidName("node", node); err != nil {
 		return err.Error()
 	}

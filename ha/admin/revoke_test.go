@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestRevokeCertificates(t *testing.T) {
@@ -16,16 +17,16 @@ func TestRevokeCertificates(t *testing.T) {
 	o, _ := d.operator("operator")
 	require.ErrorIs(t, o.RevokeCertificates(t.Context(), "c"), admin.ErrRefused, "c is running")
 
-	borrower := record.Member{Format: 1, Config: &record.ConfigState{Certificate: &record.NodeCertificate{Node: "c"}}}
+	borrower := stored.Member{Format: 1, Config: &record.ConfigState{Certificate: &record.NodeCertificate{Node: "c"}}}
 	d.Put(map[string]any{d.keys.Member("c"): nil, d.keys.Member("b"): borrower})
 	require.ErrorIs(t, o.RevokeCertificates(t.Context(), "c"), admin.ErrRefused, "b uses the certificate of c")
 
-	d.Put(map[string]any{d.keys.Member("b"): record.Member{Format: 1}, d.keys.Certificates(): record.Certificates{Format: 99}})
+	d.Put(map[string]any{d.keys.Member("b"): stored.Member{Format: 1}, d.keys.Certificates(): stored.Certificates{Format: 99}})
 	require.ErrorIs(t, o.RevokeCertificates(t.Context(), "c"), admin.ErrRefused, "the record is in a newer format")
 
 	// The clock of the CA host is ahead.
 	inUse := time.Date(2100, time.January, 1, 0, 0, 0, 0, time.UTC)
-	d.Put(map[string]any{d.keys.Certificates(): record.Certificates{
+	d.Put(map[string]any{d.keys.Certificates(): stored.Certificates{
 		Format: 1, RevokedBefore: map[string]time.Time{"a": inUse, "c": inUse}, CAHosts: []string{"a"},
 	}})
 	require.NoError(t, o.RevokeCertificates(t.Context(), "c"))

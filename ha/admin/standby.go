@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -41,7 +42,7 @@ func (o *Operator) PromoteClusterWith(ctx context.Context, req PromotionRequest)
 	if err != nil {
 		return fmt.Errorf("promote the cluster: %w", err)
 	}
-	err = o.commit(ctx, write{what: "promote the cluster", plan: func(now record.Cluster) (dcs.Txn, error) {
+	err = o.commit(ctx, write{what: "promote the cluster", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.promotionTxn(now, nonce, req)
 	}})
 	if err == nil {
@@ -57,7 +58,7 @@ func (o *Operator) PromoteClusterWith(ctx context.Context, req PromotionRequest)
 // for its vote. If that node may hold more WAL than the others and has not voted after an election
 // timeout, AwaitPromotion returns ErrRefused and the election keeps waiting. If the request allows
 // data loss, AwaitPromotion decides the election without the node instead.
-func (o *Operator) AwaitPromotion(ctx context.Context, req PromotionRequest, limit time.Duration, progress func(FailoverProgress)) (record.Cluster, error) {
+func (o *Operator) AwaitPromotion(ctx context.Context, req PromotionRequest, limit time.Duration, progress func(FailoverProgress)) (stored.Cluster, error) {
 	for patience := o.cfg.Timing.ElectionTimeout; limit > patience; limit -= patience {
 		now, err := o.AwaitFailover(ctx, patience, progress)
 		if err != nil || now.Leader.Held() {
@@ -67,7 +68,7 @@ func (o *Operator) AwaitPromotion(ctx context.Context, req PromotionRequest, lim
 		for _, m := range clusterstate.Election(now).MissingRequired() {
 			missing = append(missing, m.Node)
 		}
-		if len(missing) == 0 || now.Failover.Value.Phase != record.PhaseFencing {
+		if len(missing) == 0 || now.Failover.Value.Phase != stored.PhaseFencing {
 			continue
 		}
 		if !req.AllowDataLoss {
@@ -92,7 +93,7 @@ func mayLoseWAL(nodes []string) error {
 
 // promotionLoss describes the WAL that may be lost by promoting the cluster without the given
 // nodes, which may hold more WAL than the voters.
-func promotionLoss(now record.Cluster, nodes []string) *record.Loss {
+func promotionLoss(now stored.Cluster, nodes []string) *record.Loss {
 	loss := &record.Loss{Unknown: true}
 	for _, node := range nodes {
 		info, _ := now.Member(node) // The record of a node expires with its session.
@@ -104,7 +105,7 @@ func promotionLoss(now record.Cluster, nodes []string) *record.Loss {
 
 // promotionTxn creates the records of an ordinary cluster as if the standby leader had been its
 // primary and had failed. That triggers an election in which all nodes vote.
-func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionRequest) (dcs.Txn, error) {
+func (o *Operator) promotionTxn(now stored.Cluster, nonce string, req PromotionRequest) (dcs.Txn, error) {
 	switch {
 	case len(now.Errs) > 0:
 		return dcs.Txn{}, fmt.Errorf("promotion %w: some records are unreadable: %w", ErrRefused, now.Errs[0])
@@ -119,23 +120,23 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 	}
 	keys := o.cfg.Keys
 	id := nextElectionID(now)
-	state := record.FailoverState{
-		Format:     record.Format,
+	state := stored.FailoverState{
+		Format:     stored.Format,
 		ID:         id,
 		Nonce:      nonce,
-		Phase:      record.PhaseTaken,
+		Phase:      stored.PhaseTaken,
 		Electorate: first.D(),
 		Winner:     first.Primary,
 		Reason:     "standby cluster promoted by " + req.By,
 	}
-	term := record.Term{
+	term := stored.Term{
 		ID:       id,
 		Primary:  first.Primary.Node,
 		Timeline: newest + clusterstate.TimelineGap,
 		At:       o.now(),
-		Cause:    record.CausePromoted,
+		Cause:    stored.CausePromoted,
 	}
-	term.Origin = record.Origin(now.History.Value, now.Quorum.Value)
+	term.Origin = stored.Origin(now.History.Value, now.Quorum.Value)
 	if ahead := clusterstate.MayHoldMore(now, first); len(ahead) > 0 {
 		if !req.AllowDataLoss {
 			return dcs.Txn{}, mayLoseWAL(ahead)
@@ -171,9 +172,9 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 			now.Promoting.Guard(keys.CurrentPromotingHost()),
 		},
 		Then: []dcs.Op{
-			{Key: keys.Quorum(), Value: record.Encode(now.Quorum.Value.Next(nonce, first))},
-			{Key: keys.FailoverState(), Value: record.Encode(state)},
-			{Key: keys.History(), Value: record.Encode(record.History{term})},
+			{Key: keys.Quorum(), Value: stored.Encode(now.Quorum.Value.Next(nonce, first))},
+			{Key: keys.FailoverState(), Value: stored.Encode(state)},
+			{Key: keys.History(), Value: stored.Encode(stored.History{term})},
 			{Key: keys.Timeline(), Value: []byte(newest.String())},
 			{Key: keys.CurrentPromotingHost()},
 		},
@@ -184,8 +185,8 @@ func (o *Operator) promotionTxn(now record.Cluster, nonce string, req PromotionR
 
 // initialQuorum returns the nodes that elect the first primary, and their newest timeline. It
 // selects every running node that has complete data and can be a synchronous standby.
-func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
-	able := slices.DeleteFunc(slices.Clone(now.Members), func(h record.Host) bool {
+func initialQuorum(now stored.Cluster) (quorum.Config, pg.Timeline, error) {
+	able := slices.DeleteFunc(slices.Clone(now.Members), func(h stored.Host) bool {
 		info := h.Value
 		hasData := info.Incarnation != "" && info.Timeline != 0 && !info.Witness
 		runsAsReplica := info.Role == "replica" && slices.Contains(now.Alive, h.Name)
@@ -200,7 +201,7 @@ func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 	for _, h := range able {
 		newest = max(newest, h.Value.Timeline)
 	}
-	at := slices.IndexFunc(able, func(h record.Host) bool { return h.Name == now.StandbyLeader.Holder })
+	at := slices.IndexFunc(able, func(h stored.Host) bool { return h.Name == now.StandbyLeader.Holder })
 	for i, h := range able {
 		member := quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
 		if i == max(at, 0) {
@@ -214,7 +215,7 @@ func initialQuorum(now record.Cluster) (quorum.Config, pg.Timeline, error) {
 		first.K = min(1, len(first.Members))
 	}
 	// A node that is down or still being cloned shows that the cluster is meant to have a replica.
-	hasOtherServer := slices.ContainsFunc(now.Members, func(h record.Host) bool {
+	hasOtherServer := slices.ContainsFunc(now.Members, func(h stored.Host) bool {
 		return h.Name != first.Primary.Node && !h.Value.Witness
 	})
 	first.AwaitReplica = first.K == 0 && hasOtherServer
@@ -246,19 +247,19 @@ func (o *Operator) DemoteClusterWith(ctx context.Context, req DemotionRequest) e
 	if err != nil {
 		return fmt.Errorf("demote the cluster: %w", err)
 	}
-	request := record.Demotion{
-		Format:        record.Format,
+	request := stored.Demotion{
+		Format:        stored.Format,
 		ID:            nonce,
 		By:            req.By,
 		At:            o.cfg.Wall().UTC(),
 		AllowDataLoss: req.AllowDataLoss,
 	}
-	return o.commit(ctx, write{what: "demote the cluster", plan: func(now record.Cluster) (dcs.Txn, error) {
+	return o.commit(ctx, write{what: "demote the cluster", plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.demoting(now, request)
 	}})
 }
 
-func (o *Operator) demoting(now record.Cluster, request record.Demotion) (dcs.Txn, error) {
+func (o *Operator) demoting(now stored.Cluster, request stored.Demotion) (dcs.Txn, error) {
 	if now.Follows() || now.Demotion.Value.ID == request.ID {
 		return dcs.Txn{}, nil
 	}
@@ -273,13 +274,13 @@ func (o *Operator) demoting(now record.Cluster, request record.Demotion) (dcs.Tx
 			now.Demotion.Guard(keys.Demotion()),
 			now.Maintenance.Mode.Guard(keys.Maintenance()),
 		},
-		Then: []dcs.Op{{Key: keys.Demotion(), Value: record.Encode(request)}},
+		Then: []dcs.Op{{Key: keys.Demotion(), Value: stored.Encode(request)}},
 	}, nil
 }
 
 // notDemotable explains why the cluster cannot become a standby cluster now, or returns "". An
 // older version would mistake a standby cluster's records for lost ones and might rebuild them.
-func notDemotable(now record.Cluster) string {
+func notDemotable(now stored.Cluster) string {
 	if _, err := now.InOffice(); err != nil {
 		return "there is no leader: " + err.Error()
 	}
@@ -303,7 +304,7 @@ func notDemotable(now record.Cluster) string {
 // leader's reason if the leader refuses, or the cause of ctx if ctx is done.
 func (o *Operator) AwaitDemotion(ctx context.Context) error {
 	refused := ""
-	err := o.watch(ctx, func(now record.Cluster, err error) bool {
+	err := o.watch(ctx, func(now stored.Cluster, err error) bool {
 		if err != nil {
 			return false
 		}

@@ -8,11 +8,12 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // previewStandby previews a switchover in a standby cluster. The target starts streaming from the
 // source cluster, and the other nodes stream from the target.
-func previewStandby(c record.Cluster, req SwitchoverRequest) (SwitchoverPreview, error) {
+func previewStandby(c stored.Cluster, req SwitchoverRequest) (SwitchoverPreview, error) {
 	leader := c.StandbyLeader.Holder
 	info, _ := c.Member(leader)
 	p := SwitchoverPreview{Standby: true, From: leader, Timeline: info.Timeline}
@@ -50,7 +51,7 @@ func previewStandby(c record.Cluster, req SwitchoverRequest) (SwitchoverPreview,
 
 // standbyCandidates returns the other nodes of a standby cluster as candidates, based on their own
 // records.
-func standbyCandidates(c record.Cluster) []switchover.Candidate {
+func standbyCandidates(c stored.Cluster) []switchover.Candidate {
 	report, _ := clusterstate.LeaderReport(c)
 	var candidates []switchover.Candidate
 	for _, h := range c.Members {
@@ -69,7 +70,7 @@ func standbyCandidates(c record.Cluster) []switchover.Candidate {
 }
 
 // leaderLock returns the leader lock, or the standby leader lock in a standby cluster.
-func leaderLock(c record.Cluster) (key string, lock record.Lock) {
+func leaderLock(c stored.Cluster) (key string, lock stored.Lock) {
 	if c.Follows() {
 		return c.Keys.StandbyLeader(), c.StandbyLeader
 	}
@@ -78,7 +79,7 @@ func leaderLock(c record.Cluster) (key string, lock record.Lock) {
 
 // endOpenSwitchover marks a pending switchover of the standby leader as failed, because a promoted
 // cluster has no standby leader.
-func endOpenSwitchover(c record.Cluster, txn *dcs.Txn) {
+func endOpenSwitchover(c stored.Cluster, txn *dcs.Txn) {
 	keys := c.Keys
 	request := c.Switchover.Value
 	if !c.SwitchoverState.Value.Open() {
@@ -87,5 +88,5 @@ func endOpenSwitchover(c record.Cluster, txn *dcs.Txn) {
 	request.Reason = "the standby cluster was promoted"
 	txn.If = append(txn.If, c.SwitchoverState.Guard(keys.SwitchoverState()), c.Switchover.Guard(keys.SwitchoverMaster()))
 	txn.Then = append(txn.Then, dcs.Op{Key: keys.SwitchoverState(), Value: []byte(record.SwitchoverFailed)},
-		dcs.Op{Key: keys.SwitchoverMaster(), Value: record.Encode(request)})
+		dcs.Op{Key: keys.SwitchoverMaster(), Value: stored.Encode(request)})
 }

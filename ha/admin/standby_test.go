@@ -9,28 +9,29 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // makeStandby turns the cluster into a standby cluster with b as the standby leader.
 func (d *fakeCluster) makeStandby() {
 	d.t.Helper()
-	member := func(at uint64) record.Member {
-		return record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: at}
+	member := func(at uint64) stored.Member {
+		return stored.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: at}
 	}
 	d.Put(map[string]any{
 		d.keys.Leader(): nil, d.keys.FailoverState(): nil, d.keys.History(): nil,
-		d.keys.Quorum():        d.Records().Quorum.Value.Follow("f", record.Standby{By: "a"}),
-		d.keys.Status():        record.Status{Format: 1, Leader: "b", Downstream: []string{"a", "c"}},
+		d.keys.Quorum():        d.Records().Quorum.Value.Follow("f", stored.Standby{By: "a"}),
+		d.keys.Status():        stored.Status{Format: 1, Leader: "b", Downstream: []string{"a", "c"}},
 		d.keys.StandbyLeader(): "b", d.keys.Alive("b"): "b", d.keys.Alive("c"): "c",
 		d.keys.Member("a"): member(100), d.keys.Member("b"): member(90), d.keys.Member("c"): member(100),
 	})
 }
 
 // peakOnB returns a status in which an incarnation of the standby leader has had the highest position.
-func peakOnB(incarnation string, lsn pg.LSN) record.Status {
-	peak := record.Peak{Member: quorum.Member{Node: "b", Incarnation: incarnation}, Position: pg.Position{Timeline: 5, LSN: lsn}}
-	return record.Status{Format: 1, Leader: "b", Peak: peak}
+func peakOnB(incarnation string, lsn pg.LSN) stored.Status {
+	peak := stored.Peak{Member: quorum.Member{Node: "b", Incarnation: incarnation}, Position: pg.Position{Timeline: 5, LSN: lsn}}
+	return stored.Status{Format: 1, Leader: "b", Peak: peak}
 }
 
 func TestPromoteCluster(t *testing.T) {
@@ -45,7 +46,7 @@ func TestPromoteCluster(t *testing.T) {
 	require.Equal(t, quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: []quorum.Member{members[0], members[2]}, K: 1}, now.Quorum.Value.Config)
 	require.EqualValues(t, 14, now.Quorum.Value.Version, "the version must keep increasing")
 	term := now.History.Value[0]
-	require.Equal(t, record.CausePromoted, term.Cause)
+	require.Equal(t, stored.CausePromoted, term.Cause)
 	require.Equal(t, term.ID, now.Failover.Value.ID)
 	require.Greater(t, term.Timeline, now.Timeline.Value+1, "the source cluster may use the next timelines")
 	require.False(t, now.Leader.Held(), "the primary must be elected")
@@ -67,14 +68,14 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 	}{
 		"a former leader is off": {
 			change: func(d *fakeCluster) {
-				status := record.Status{Format: 1, Leader: "b", Downstream: []string{"a"}, Nodes: map[string]record.NodeStatus{"c": {}}}
+				status := stored.Status{Format: 1, Leader: "b", Downstream: []string{"a"}, Nodes: map[string]stored.NodeStatus{"c": {}}}
 				d.Put(map[string]any{d.keys.Alive("c"): nil, d.keys.Member("c"): nil, d.keys.Status(): status})
 			},
 			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[:1], K: 1}, lost: "c",
 		},
 		"a former leader is off, and the leader has caught up with the source": {
 			change: func(d *fakeCluster) {
-				status := record.Status{Format: 1, Leader: "b", Source: &record.Source{Primary: true, Streams: true}}
+				status := stored.Status{Format: 1, Leader: "b", Source: &record.Source{Primary: true, Streams: true}}
 				d.Put(map[string]any{d.keys.Alive("c"): nil, d.keys.Status(): status})
 			},
 			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[:1], K: 1},
@@ -103,7 +104,7 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 		},
 		"one has no data": {
 			change: func(d *fakeCluster) {
-				d.Put(map[string]any{d.keys.Member("a"): record.Member{Format: 1, Role: "uninitialized", Incarnation: "1"}})
+				d.Put(map[string]any{d.keys.Member("a"): stored.Member{Format: 1, Role: "uninitialized", Incarnation: "1"}})
 			},
 			want: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[1], Members: members[2:], K: 1},
 		},
@@ -152,7 +153,7 @@ func TestSwitchoverOfStandbyLeader(t *testing.T) {
 	t.Parallel()
 	d := newFakeCluster(t)
 	d.makeStandby()
-	follower := record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: 90, Follows: "b"}
+	follower := stored.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Timeline: 5, XlogLSN: 90, Follows: "b"}
 	barred := follower
 	barred.NoFailover = true
 	d.Put(map[string]any{d.keys.Member("a"): barred, d.keys.Member("c"): follower})
@@ -194,7 +195,7 @@ func TestAwaitSwitchoverOfStandbyLeader(t *testing.T) {
 		d.makeStandby()
 		d.Put(map[string]any{
 			d.keys.StandbyLeader(): leader, d.keys.SwitchoverState(): string(phase),
-			d.keys.SwitchoverMaster(): record.Switchover{Format: 1, ID: "1", Hostname: "b", Target: members[2]},
+			d.keys.SwitchoverMaster(): stored.Switchover{Format: 1, ID: "1", Hostname: "b", Target: members[2]},
 		})
 		o, _ := d.operator("operator")
 		result, err := o.AwaitSwitchover(t.Context(), "1", nil)
@@ -209,7 +210,7 @@ func TestDemoteCluster(t *testing.T) {
 	t.Parallel()
 	upgrade := func(d *fakeCluster, nodes ...string) {
 		for _, name := range nodes {
-			d.Put(map[string]any{d.keys.Member(name): record.Member{Format: 1, Role: "replica", Incarnation: "1", StandbyClusters: true}})
+			d.Put(map[string]any{d.keys.Member(name): stored.Member{Format: 1, Role: "replica", Incarnation: "1", StandbyClusters: true}})
 		}
 	}
 	for name, c := range map[string]struct {

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -126,12 +127,12 @@ func (o *Operator) checkTime(req SwitchoverRequest) error {
 
 // CheckSwitchover returns an error that wraps ErrRefused if a switchover to the given node is not
 // possible now. An empty name means the best candidate.
-func CheckSwitchover(records record.Cluster, to string) error {
+func CheckSwitchover(records stored.Cluster, to string) error {
 	_, err := previewSwitchover(records, SwitchoverRequest{To: to})
 	return err
 }
 
-func previewSwitchover(c record.Cluster, req SwitchoverRequest) (SwitchoverPreview, error) {
+func previewSwitchover(c stored.Cluster, req SwitchoverRequest) (SwitchoverPreview, error) {
 	p := SwitchoverPreview{From: c.Leader.Holder}
 	refuse := func(format string, args ...any) (SwitchoverPreview, error) {
 		return p, fmt.Errorf("switchover %w: %s", ErrRefused, fmt.Sprintf(format, args...))
@@ -188,7 +189,7 @@ type noStreamError struct{ error }
 func (e noStreamError) Unwrap() []error { return []error{e.error, ErrNoStream} }
 
 // copiesFrom returns the clones and rewinds that use the given node as their source.
-func copiesFrom(c record.Cluster, node string) []CutCopy {
+func copiesFrom(c stored.Cluster, node string) []CutCopy {
 	source, present := c.Member(node)
 	host, port, err := source.Address()
 	if !present || err != nil {
@@ -204,7 +205,7 @@ func copiesFrom(c record.Cluster, node string) []CutCopy {
 }
 
 // describeSwitchover describes a switchover by its nodes and scheduled time.
-func describeSwitchover(s record.Switchover) string {
+func describeSwitchover(s stored.Switchover) string {
 	from := s.Hostname
 	if from == "" && !s.Due.IsZero() {
 		from = "the leader at that time"
@@ -217,7 +218,7 @@ func describeSwitchover(s record.Switchover) string {
 }
 
 // targetOf describes the target of a switchover.
-func targetOf(s record.Switchover) string {
+func targetOf(s stored.Switchover) string {
 	switch {
 	case s.Target != (quorum.Member{}):
 		return s.Target.Node
@@ -229,14 +230,14 @@ func targetOf(s record.Switchover) string {
 
 // hasAgent reports whether an agent is publishing this incarnation of a node. Without an agent, the
 // server would not be promoted.
-func hasAgent(c record.Cluster, m quorum.Member) bool {
+func hasAgent(c stored.Cluster, m quorum.Member) bool {
 	info, ok := c.Member(m.Node)
 	return ok && info.Incarnation == m.Incarnation
 }
 
 // candidatesOf returns the quorum members with the replication state that the current primary last
 // published. It ignores reports from a former primary.
-func candidatesOf(c record.Cluster) []switchover.Candidate {
+func candidatesOf(c stored.Cluster) []switchover.Candidate {
 	var primary pg.Status
 	if status := c.Status.Value; status.Leader == c.Leader.Holder && status.Term == c.Failover.Value.ID {
 		primary.Flushed = status.Flushed
@@ -247,7 +248,7 @@ func candidatesOf(c record.Cluster) []switchover.Candidate {
 }
 
 // noTarget explains why no member can take over now.
-func noTarget(c record.Cluster, candidates []switchover.Candidate, to string) string {
+func noTarget(c stored.Cluster, candidates []switchover.Candidate, to string) string {
 	var why []string
 	for _, m := range candidates {
 		switch node := m.Member.Node; {
@@ -273,9 +274,9 @@ func (o *Operator) ScheduleSwitchover(ctx context.Context, req SwitchoverRequest
 	}
 	err = o.commit(ctx, write{
 		what:    "request a switchover",
-		plan:    func(now record.Cluster) (dcs.Txn, error) { return o.scheduling(now, req, id) },
-		applied: func(now record.Cluster) bool { return now.Switchover.Value.ID == id },
-		lost:    func(before, now record.Cluster) bool { return now.Switchover.Revision == before.Switchover.Revision },
+		plan:    func(now stored.Cluster) (dcs.Txn, error) { return o.scheduling(now, req, id) },
+		applied: func(now stored.Cluster) bool { return now.Switchover.Value.ID == id },
+		lost:    func(before, now stored.Cluster) bool { return now.Switchover.Revision == before.Switchover.Revision },
 	})
 	if err == nil {
 		when := "now"
@@ -293,14 +294,14 @@ func (o *Operator) ScheduleSwitchover(ctx context.Context, req SwitchoverRequest
 
 // scheduling returns the transaction that requests a switchover, guarded by all the records that
 // the request depends on.
-func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id string) (dcs.Txn, error) {
+func (o *Operator) scheduling(now stored.Cluster, req SwitchoverRequest, id string) (dcs.Txn, error) {
 	preview, err := previewSwitchover(now, req)
 	if err != nil {
 		return dcs.Txn{}, err
 	}
 	keys := o.cfg.Keys
-	request := record.Switchover{
-		Format: record.Format, Hostname: preview.From, Timeline: preview.Timeline, Destination: req.To,
+	request := stored.Switchover{
+		Format: stored.Format, Hostname: preview.From, Timeline: preview.Timeline, Destination: req.To,
 		ID: id, By: req.By, At: o.now(), Prepare: record.Duration(req.Prepare), Timeout: record.Duration(req.Timeout),
 		AbandonSlots: req.AbandonSlots,
 	}
@@ -323,7 +324,7 @@ func (o *Operator) scheduling(now record.Cluster, req SwitchoverRequest, id stri
 		},
 		Then: []dcs.Op{
 			{Key: keys.SwitchoverState(), Value: []byte(record.SwitchoverScheduled)},
-			{Key: keys.SwitchoverMaster(), Value: record.Encode(request)},
+			{Key: keys.SwitchoverMaster(), Value: stored.Encode(request)},
 		},
 	}, nil
 }
@@ -343,15 +344,15 @@ func (o *Operator) CancelSwitchover(ctx context.Context, id, by string) error {
 	reason += " (" + nonce[:8] + ")" // identifies this cancellation
 	err = o.commit(ctx, write{
 		what: "cancel a switchover",
-		plan: func(now record.Cluster) (dcs.Txn, error) {
+		plan: func(now stored.Cluster) (dcs.Txn, error) {
 			id = cmp.Or(id, now.Switchover.Value.ID)
 			return o.cancelling(now, id, reason)
 		},
-		applied: func(now record.Cluster) bool {
+		applied: func(now stored.Cluster) bool {
 			return now.SwitchoverState.Value == record.SwitchoverFailed && now.Switchover.Value.Reason == reason
 		},
 		// A canceled switchover is never started.
-		lost: func(_, now record.Cluster) bool { return now.Switchover.Value.ID == id },
+		lost: func(_, now stored.Cluster) bool { return now.Switchover.Value.ID == id },
 	})
 	if err == nil {
 		o.cfg.Logger.InfoContext(ctx, "switchover canceled", "id", id, "by", by)
@@ -359,7 +360,7 @@ func (o *Operator) CancelSwitchover(ctx context.Context, id, by string) error {
 	return err
 }
 
-func (o *Operator) cancelling(now record.Cluster, id, reason string) (dcs.Txn, error) {
+func (o *Operator) cancelling(now stored.Cluster, id, reason string) (dcs.Txn, error) {
 	state := now.SwitchoverState.Value
 	request := now.Switchover.Value
 	keys := o.cfg.Keys
@@ -370,13 +371,13 @@ func (o *Operator) cancelling(now record.Cluster, id, reason string) (dcs.Txn, e
 		return dcs.Txn{}, fmt.Errorf("cancellation %w: the switchover %s is already in phase %s; only the primary can end it",
 			ErrRefused, describeSwitchover(request), state)
 	}
-	request.Format = record.Format
+	request.Format = stored.Format
 	request.Reason = reason
 	return dcs.Txn{
 		If: []dcs.Guard{now.SwitchoverState.Guard(keys.SwitchoverState()), now.Switchover.Guard(keys.SwitchoverMaster())},
 		Then: []dcs.Op{
 			{Key: keys.SwitchoverState(), Value: []byte(record.SwitchoverFailed)},
-			{Key: keys.SwitchoverMaster(), Value: record.Encode(request)},
+			{Key: keys.SwitchoverMaster(), Value: stored.Encode(request)},
 		},
 	}, nil
 }
@@ -434,7 +435,7 @@ func (o *Operator) AwaitSwitchover(ctx context.Context, id string, progress func
 		}
 		reported = &p
 	}
-	err := o.watch(ctx, func(now record.Cluster, err error) bool {
+	err := o.watch(ctx, func(now stored.Cluster, err error) bool {
 		if err != nil {
 			var last SwitchoverProgress
 			if reported != nil {
@@ -472,7 +473,7 @@ func (o *Operator) AwaitSwitchover(ctx context.Context, id string, progress func
 	return result, nil
 }
 
-func switchoverResult(now record.Cluster) SwitchoverResult {
+func switchoverResult(now stored.Cluster) SwitchoverResult {
 	request := now.Switchover.Value
 	_, leader := leaderLock(now)
 	result := SwitchoverResult{
@@ -489,7 +490,7 @@ func switchoverResult(now record.Cluster) SwitchoverResult {
 // unchanged reports whether the switchover records and the leader lock in the now argument form a
 // consistent snapshot, that is, whether they all had those values at the same point in time. A
 // single List call does not guarantee that.
-func (o *Operator) unchanged(ctx context.Context, now record.Cluster) bool {
+func (o *Operator) unchanged(ctx context.Context, now stored.Cluster) bool {
 	keys := o.cfg.Keys
 	lock, holder := leaderLock(now)
 	leader := dcs.Guard{Key: lock, Absent: true}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -20,14 +20,14 @@ type write struct {
 	// plan builds the transaction from freshly read records. The transaction must be guarded by the
 	// revisions of the records that it replaces, so that it is applied at most once however often
 	// it is sent. A transaction without operations means that no change is needed.
-	plan func(now record.Cluster) (dcs.Txn, error)
+	plan func(now stored.Cluster) (dcs.Txn, error)
 	// applied reports whether the records show the write or its consequences. If this field is nil,
 	// the write counts as applied when the plan function returns a transaction without operations.
-	applied func(now record.Cluster) bool
+	applied func(now stored.Cluster) bool
 	// lost reports whether the current records prove that the write was never applied. It applies
 	// to records that do not show the write. The before argument holds the records that the
 	// transaction was built from. If this field is nil, no such proof is possible.
-	lost func(before, now record.Cluster) bool
+	lost func(before, now stored.Cluster) bool
 	// previewed is true if the transaction is based on a preview that the operator saw. Such a
 	// transaction is never rebuilt after a conflict; dcs.ErrConflict means that the records have
 	// changed since the preview.
@@ -73,7 +73,7 @@ func (o *Operator) commit(ctx context.Context, w write) error {
 	}
 }
 
-func (w write) isApplied(now record.Cluster) bool {
+func (w write) isApplied(now stored.Cluster) bool {
 	if w.applied != nil {
 		return w.applied(now)
 	}

@@ -16,7 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -24,7 +24,7 @@ type benchNode struct{}
 
 func (benchNode) Status() ha.NodeStatus {
 	return ha.NodeStatus{
-		Name: "a", Cluster: "orders", WritableUntil: time.Now().Add(time.Minute), Timing: ha.Timing{}.Defaults(), Records: &record.Cluster{}, ReadAt: time.Now(),
+		Name: "a", Cluster: "orders", WritableUntil: time.Now().Add(time.Minute), Timing: ha.Timing{}.Defaults(), Records: &stored.Cluster{}, ReadAt: time.Now(),
 		Server: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true, Flushed: 4096, Timeline: 3, Version: 150018},
 	}
 }

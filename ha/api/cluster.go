@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -18,14 +19,14 @@ import (
 type ClusterReporter interface {
 	// Cluster returns the cluster name, the most recently read records, and the time of that read.
 	// The records are nil before the first read. Cluster must not wait for the store.
-	Cluster() (name string, records *record.Cluster, read time.Time)
+	Cluster() (name string, records *stored.Cluster, read time.Time)
 }
 
 // NodeCluster returns a ClusterReporter for an *ha.Node, or for a wrapper that forwards its Status.
 func NodeCluster(node interface{ Status() ha.NodeStatus }) ClusterReporter { return nodeHealth{node} }
 
 // Cluster implements ClusterReporter.
-func (n nodeHealth) Cluster() (name string, records *record.Cluster, read time.Time) {
+func (n nodeHealth) Cluster() (name string, records *stored.Cluster, read time.Time) {
 	status := n.node.Status()
 	return status.Cluster, status.Records, status.ReadAt
 }
@@ -92,7 +93,7 @@ type positions struct {
 }
 
 // clusterOf builds the response to /cluster.
-func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cluster, read time.Time) clusterBody {
+func (h *Handler) clusterOf(ctx context.Context, name string, records *stored.Cluster, read time.Time) clusterBody {
 	body := clusterBody{
 		Members: []clusterMember{}, Scope: name, Pause: records.Maintenance.On(), StoreSeen: read.Unix(),
 		Verdict: h.verdict(ctx, records, read),
@@ -146,7 +147,7 @@ func (h *Handler) clusterOf(ctx context.Context, name string, records *record.Cl
 	return body
 }
 
-func roleIn(records *record.Cluster, h record.Host) string {
+func roleIn(records *stored.Cluster, h stored.Host) string {
 	recorded := records.Quorum.Value.Config
 	waited := recorded.K > 0 && recorded.InD(quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation})
 	switch {
@@ -182,7 +183,7 @@ func positionAndLag(leader, at pg.LSN) (position, lag any) {
 // LSN, the reason, the time and the new primary. If the switch may have lost commits, a sixth
 // element describes the loss. It includes losses of preceding terms that have no entry of their
 // own, such as a term whose winner was never promoted.
-func historyOf(history record.History) [][]any {
+func historyOf(history stored.History) [][]any {
 	ends := [][]any{}
 	var losses []*record.Loss
 	for _, term := range history {
@@ -207,7 +208,7 @@ const noRecordsYet = "the cluster records have not been read yet; retry when the
 
 // cluster returns a handler that passes the most recently read records to the body function and
 // sends the result as the response.
-func (h *Handler) cluster(body func(r *http.Request, name string, records *record.Cluster, read time.Time) (any, error)) http.HandlerFunc {
+func (h *Handler) cluster(body func(r *http.Request, name string, records *stored.Cluster, read time.Time) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		name, records, read := h.cfg.Cluster.Cluster()
 		if records == nil {
@@ -224,7 +225,7 @@ func (h *Handler) cluster(body func(r *http.Request, name string, records *recor
 }
 
 // readConfig is the body function of GET /config.
-func readConfig(_ *http.Request, _ string, records *record.Cluster, _ time.Time) (any, error) {
+func readConfig(_ *http.Request, _ string, records *stored.Cluster, _ time.Time) (any, error) {
 	return configWith(records.Config.Value, records.Maintenance.On()), records.ConfigErr
 }
 
@@ -242,17 +243,17 @@ func (h *Handler) stateRoutes() map[string]http.HandlerFunc {
 		routes["/metrics"] = h.cfg.Metrics.ServeHTTP
 	}
 	if h.cfg.Cluster != nil {
-		routes["/cluster"] = h.cluster(func(r *http.Request, name string, records *record.Cluster, read time.Time) (any, error) {
+		routes["/cluster"] = h.cluster(func(r *http.Request, name string, records *stored.Cluster, read time.Time) (any, error) {
 			body := h.clusterOf(r.Context(), name, records, read)
 			if h.admit(r, accessProtected) != nil {
 				body.omitMessages()
 			}
 			return body, nil
 		})
-		routes["/history"] = h.cluster(func(_ *http.Request, _ string, records *record.Cluster, _ time.Time) (any, error) {
+		routes["/history"] = h.cluster(func(_ *http.Request, _ string, records *stored.Cluster, _ time.Time) (any, error) {
 			return historyOf(records.History.Value), nil
 		})
-		routes["/failsafe"] = h.cluster(func(_ *http.Request, _ string, records *record.Cluster, _ time.Time) (any, error) {
+		routes["/failsafe"] = h.cluster(func(_ *http.Request, _ string, records *stored.Cluster, _ time.Time) (any, error) {
 			return failsafeOf(records), nil
 		})
 	}

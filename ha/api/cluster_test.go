@@ -14,33 +14,34 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // ordersRecords returns the records of a cluster whose second term began with a failover.
-func ordersRecords() *record.Cluster {
-	a := record.Host{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{State: "running", Role: "primary", APIURL: "http://a:8008", Timeline: 2, Incarnation: "1"}}}
+func ordersRecords() *stored.Cluster {
+	a := stored.Host{Name: "a", Rec: record.Rec[stored.Member]{Value: stored.Member{State: "running", Role: "primary", APIURL: "http://a:8008", Timeline: 2, Incarnation: "1"}}}
 	a.Value.SetAddress("a", 5432)
-	b := record.Host{Name: "b", Rec: record.Rec[record.Member]{Value: record.Member{
+	b := stored.Host{Name: "b", Rec: record.Rec[stored.Member]{Value: stored.Member{
 		State: "streaming", Role: "replica", Timeline: 2, Incarnation: "2", Received: 0x4000000, Replayed: 0x3fffff0, NoFailover: true, Pending: []string{"max_connections"},
 	}}}
 	b.Value.SetAddress("b", 5433)
-	c := record.Host{Name: "c", Rec: record.Rec[record.Member]{Value: record.Member{State: "stopped"}}}
+	c := stored.Host{Name: "c", Rec: record.Rec[stored.Member]{Value: stored.Member{State: "stopped"}}}
 	c.Value.SetAddress("c", 5432)
-	records := &record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}, Members: []record.Host{a, b, c}}
-	records.Status.Value = record.Status{Term: 3, Leader: "a", Flushed: 0x4000010, Gate: "open", Nodes: map[string]record.NodeStatus{
+	records := &stored.Cluster{Leader: stored.Lock{Holder: "a", Created: 1}, Members: []stored.Host{a, b, c}}
+	records.Status.Value = stored.Status{Term: 3, Leader: "a", Flushed: 0x4000010, Gate: "open", Nodes: map[string]stored.NodeStatus{
 		"b": {Stream: "streaming"}, "c": {Stream: "none"}, "d": {Stream: "none", HeldWAL: 7 << 20, Seen: time.Date(2026, 1, 2, 3, 0, 0, 0, time.UTC)},
 	}}
-	records.Failover.Value = record.FailoverState{ID: 3, Phase: record.PhaseTaken, Winner: quorum.Member{Node: "a", Incarnation: "1"}}
+	records.Failover.Value = stored.FailoverState{ID: 3, Phase: stored.PhaseTaken, Winner: quorum.Member{Node: "a", Incarnation: "1"}}
 	records.Quorum.Value.Version = 1
 	records.Quorum.Value.Config = quorum.Config{
 		Mode: quorum.ModeQuorum, Primary: quorum.Member{Node: "a", Incarnation: "1"}, Members: []quorum.Member{{Node: "b", Incarnation: "2"}}, K: 1,
 	}
 	records.SwitchoverState.Value = record.SwitchoverScheduled
-	records.Switchover.Value = record.Switchover{Hostname: "a", Destination: "b", Due: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)}
-	records.History.Value = record.History{
-		{ID: 1, Primary: "b", Timeline: 1, Cause: record.CauseCreated},
-		{ID: 2, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 4096, At: "2026-01-01T00:00:00Z", Cause: record.CauseFailover},
-		{ID: 3, Primary: "a", Timeline: 2, Cause: record.CauseReturned},
+	records.Switchover.Value = stored.Switchover{Hostname: "a", Destination: "b", Due: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)}
+	records.History.Value = stored.History{
+		{ID: 1, Primary: "b", Timeline: 1, Cause: stored.CauseCreated},
+		{ID: 2, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 4096, At: "2026-01-01T00:00:00Z", Cause: stored.CauseFailover},
+		{ID: 3, Primary: "a", Timeline: 2, Cause: stored.CauseReturned},
 	}
 	records.Config.Value.Values = map[string]json.RawMessage{"mode": json.RawMessage(`"quorum"`)}
 	return records
@@ -102,16 +103,16 @@ func TestClusterState(t *testing.T) {
 	require.Equal(t, 200, code, "must succeed while PostgreSQL is not running")
 	require.Contains(t, body, `"state":"unknown"`)
 
-	records = &record.Cluster{ConfigErr: errors.New("config: invalid")}
+	records = &stored.Cluster{ConfigErr: errors.New("config: invalid")}
 	code, _ = get("/config")
 	require.Equal(t, 503, code, "an unreadable configuration must not be reported as empty")
-	records = &record.Cluster{}
+	records = &stored.Cluster{}
 	_, body = get("/config")
 	require.JSONEq(t, `{}`, body)
 	_, body = get("/history")
 	require.JSONEq(t, `[]`, body)
 	a := quorum.Member{Node: "a", Incarnation: "1"}
-	records.History.Value = record.History{
+	records.History.Value = stored.History{
 		{ID: 2, Primary: "b", Timeline: 2, Parent: 1, Loss: &record.Loss{Of: a, Doubtful: []quorum.Member{a}}}, // never promoted
 		{ID: 3, Primary: "c", Timeline: 3, Parent: 1, SwitchAt: 4096},
 		{ID: 4, Primary: "b", Timeline: 4, Parent: 3, SwitchAt: 8192},
@@ -120,7 +121,7 @@ func TestClusterState(t *testing.T) {
 	var switches [][]json.RawMessage
 	require.NoError(t, json.Unmarshal([]byte(body), &switches))
 	require.Len(t, switches[0], 6, "the first promotion after a lossy election reports the loss")
-	require.JSONEq(t, `{"possible_loss":[`+string(record.Encode(records.History.Value[0].Loss))+`]}`, string(switches[0][5]))
+	require.JSONEq(t, `{"possible_loss":[`+string(stored.Encode(records.History.Value[0].Loss))+`]}`, string(switches[0][5]))
 	require.Len(t, switches[1], 5)
 	records = nil
 	code, body = get("/cluster")

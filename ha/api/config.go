@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/exposure"
 	"github.com/pghad/pghad/internal/httpcommand"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // ConfigRules computes the new cluster configuration from a request body, which is a JSON object.
@@ -47,7 +48,7 @@ func merged(values, change map[string]json.RawMessage) map[string]json.RawMessag
 			delete(after, name)
 		case json.Unmarshal(value, &inner) == nil: // the value is an object
 			_ = json.Unmarshal(after[name], &before) // a non-object is replaced
-			after[name] = record.Encode(merged(before, inner))
+			after[name] = stored.Encode(merged(before, inner))
 		default:
 			after[name] = value
 		}

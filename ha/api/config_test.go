@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // testStore is a store with an Operator and an optional override for Commit.
@@ -61,7 +62,7 @@ func (d *testStore) put(t *testing.T, values map[string]any) {
 		case string:
 			op.Value = []byte(v)
 		default:
-			op.Value = record.Encode(v)
+			op.Value = stored.Encode(v)
 		}
 		txn.Then = append(txn.Then, op)
 	}
@@ -69,7 +70,7 @@ func (d *testStore) put(t *testing.T, values map[string]any) {
 	require.NoError(t, err)
 }
 
-func (d *testStore) records(t *testing.T) record.Cluster {
+func (d *testStore) records(t *testing.T) stored.Cluster {
 	t.Helper()
 	now, err := ha.ReadRecords(t.Context(), d.Store, d.keys)
 	require.NoError(t, err)
@@ -107,7 +108,7 @@ func TestWriteConfig(t *testing.T) {
 		answer := send(h, step.method, "/config", step.body)
 		require.Equal(t, 200, answer.status, answer.body)
 		require.JSONEq(t, step.want, answer.body)
-		require.JSONEq(t, step.want, string(record.Encode(d.records(t).Config.Value.Values)))
+		require.JSONEq(t, step.want, string(stored.Encode(d.records(t).Config.Value.Values)))
 		require.Equal(t, "HTTP from 127.0.0.1", d.records(t).Config.Value.By)
 	}
 	for body, want := range map[string]string{"": "invalid JSON", "null": "must be a JSON object", "[]": "invalid JSON", `{"a":1}x`: "invalid JSON", `{"a":[{"b":1}],"c":{"b":1,"b":2}}`: `duplicate key "b"`} {

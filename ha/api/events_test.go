@@ -18,17 +18,18 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // statusWithLeader returns a node's view of a cluster with the given leader and term.
 func statusWithLeader(leader string, term uint64) ha.NodeStatus {
 	winner := quorum.Member{Node: leader, Incarnation: "1"}
-	records := &record.Cluster{Leader: record.Lock{Holder: leader, Created: 1}}
-	records.Failover.Value = record.FailoverState{ID: term, Phase: record.PhaseTaken, Winner: winner}
+	records := &stored.Cluster{Leader: stored.Lock{Holder: leader, Created: 1}}
+	records.Failover.Value = stored.FailoverState{ID: term, Phase: stored.PhaseTaken, Winner: winner}
 	records.Quorum.Value.Primary = winner
-	records.History.Value = record.History{{ID: term, Primary: leader, Timeline: 3}}
-	records.Status.Value = record.Status{Leader: leader, Term: term, Gate: "open"}
-	records.Members = []record.Host{{Name: leader, Rec: record.Rec[record.Member]{Value: record.Member{Role: "primary"}}}}
+	records.History.Value = stored.History{{ID: term, Primary: leader, Timeline: 3}}
+	records.Status.Value = stored.Status{Leader: leader, Term: term, Gate: "open"}
+	records.Members = []stored.Host{{Name: leader, Rec: record.Rec[stored.Member]{Value: stored.Member{Role: "primary"}}}}
 	return ha.NodeStatus{At: time.Unix(1000, 0).UTC(), Records: records}
 }
 
@@ -115,7 +116,7 @@ func TestEvents(t *testing.T) {
 	require.Equal(t, [2]uint64{7, 3}, [2]uint64{start.Term, uint64(start.Timeline)})
 
 	gone := statusWithLeader("a", 7)
-	gone.Records.Leader = record.Lock{}
+	gone.Records.Leader = stored.Lock{}
 	feed.Note(gone)
 	feed.Note(gone)
 	begun := second.next()
@@ -157,7 +158,7 @@ func TestNewClusterHasNoOutage(t *testing.T) {
 	server := httptest.NewServer(newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Feed: feed}))
 	t.Cleanup(server.Close)
 	first := statusWithLeader("a", 1)
-	feed.Note(ha.NodeStatus{At: first.At.Add(-time.Minute), Records: &record.Cluster{}})
+	feed.Note(ha.NodeStatus{At: first.At.Add(-time.Minute), Records: &stored.Cluster{}})
 	feed.Note(first)
 	events := follow(t, server.URL, "begin")
 	e := events.next()

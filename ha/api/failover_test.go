@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/pg"
 )
@@ -40,14 +41,14 @@ func newLeaderless(t *testing.T) leaderless {
 }
 
 func (c leaderless) openElection(id uint64) {
-	c.Put(map[string]any{c.keys.FailoverState(): record.FailoverState{
-		Format: 1, ID: id, Nonce: "n", Phase: record.PhaseFencing, Electorate: c.Records().Quorum.Value.D(),
+	c.Put(map[string]any{c.keys.FailoverState(): stored.FailoverState{
+		Format: 1, ID: id, Nonce: "n", Phase: stored.PhaseFencing, Electorate: c.Records().Quorum.Value.D(),
 		Deadline: record.Duration(10 * time.Second),
 	}})
 }
 
 func (c leaderless) voteIn(id uint64, node string) {
-	c.Put(map[string]any{c.keys.Vote(id, node): record.Vote{
+	c.Put(map[string]any{c.keys.Vote(id, node): stored.Vote{
 		Format: 1, ID: id, Nonce: "n", Member: quorum.Member{Node: node, Incarnation: "1"},
 		Position: pg.Position{Timeline: 4, LSN: 0x5000000}, HasPosition: true, MayWin: true,
 	}})
@@ -99,7 +100,7 @@ func TestFailoverPrefersAnElection(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newLeaderless(t)
-			c.Put(map[string]any{c.keys.Member("d"): record.Member{Format: 1, Role: "replica", Incarnation: "2", Timeline: 4}})
+			c.Put(map[string]any{c.keys.Member("d"): stored.Member{Format: 1, Role: "replica", Incarnation: "2", Timeline: 4}})
 			answer := c.failover(body, func() {
 				require.Zero(t, clusterstate.ChosenByOperator(c.Records()), body)
 				c.HandOver()

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -99,11 +100,11 @@ func (f *Feed) onStatus(hook func()) {
 // snapshot is the cluster state that a Feed compares to detect events.
 type snapshot struct {
 	leader      string
-	term        record.Term // the leader's term; zero if there is no leader
+	term        stored.Term // the leader's term; zero if there is no leader
 	open        bool        // the primary accepts connections
 	why         string      // the reason if open is false
-	election    record.FailoverState
-	switchover  record.Switchover
+	election    stored.FailoverState
+	switchover  stored.Switchover
 	phase       record.SwitchoverPhase
 	maintenance record.MaintenanceMode
 	roles       map[string]string
@@ -274,11 +275,11 @@ func leaderText(leader string) string {
 	return leader + " is the leader"
 }
 
-func electionText(state record.FailoverState) string {
+func electionText(state stored.FailoverState) string {
 	switch state.Phase {
-	case record.PhaseFencing:
+	case stored.PhaseFencing:
 		return "election started"
-	case record.PhaseWon:
+	case stored.PhaseWon:
 		return "election won by " + state.Winner.Node
 	default:
 		return "election finished"

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -35,13 +36,13 @@ func primaryStatus() ha.NodeStatus {
 			StartedAt: time.Date(2026, 1, 2, 3, 4, 5, 6000, time.UTC), Senders: []pg.Walsender{{Name: "b.1", State: "streaming", Sync: "quorum", Priority: 1}},
 		},
 		Settings: ha.Settings{Priority: 1, Tags: record.Tags{Free: map[string]string{"zone": "x"}}},
-		Records:  &record.Cluster{Leader: record.Lock{Holder: "a"}}, ReadAt: time.Unix(1000, 0),
+		Records:  &stored.Cluster{Leader: stored.Lock{Holder: "a"}}, ReadAt: time.Unix(1000, 0),
 	}
 }
 
 // standbyStatus returns the status of its replica in sync mode.
 func standbyStatus() ha.NodeStatus {
-	records := &record.Cluster{Leader: record.Lock{Holder: "a"}}
+	records := &stored.Cluster{Leader: stored.Lock{Holder: "a"}}
 	records.Status.Value.Flushed = 4096
 	records.Quorum.Value.Config = quorum.Config{
 		Mode: quorum.ModeSync, Primary: quorum.Member{Node: "a", Incarnation: "1"}, Members: []quorum.Member{{Node: "b", Incarnation: "2"}}, K: 1,
@@ -232,7 +233,7 @@ func TestMessagesNeedPassword(t *testing.T) {
 	t.Parallel()
 	status := primaryStatus()
 	status.Records = ordersRecords()
-	status.Records.Status.Value.Nodes = map[string]record.NodeStatus{"gone": {Said: "LEAK of an absent node"}}
+	status.Records.Status.Value.Nodes = map[string]stored.NodeStatus{"gone": {Said: "LEAK of an absent node"}}
 	node := statusFunc(func() ha.NodeStatus { return status })
 	h := newHandler(t, api.HandlerConfig{
 		Promiser: member(alwaysPromise), Health: api.NodeHealth(node), Cluster: api.NodeCluster(node),

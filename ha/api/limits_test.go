@@ -18,7 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testlog"
 )
 
@@ -158,7 +158,7 @@ func TestSlowEventClient(t *testing.T) {
 	_, err = io.ReadFull(conn, make([]byte, len("HTTP/1.1 200 OK")))
 	require.NoError(t, err)
 	require.Len(t, handler.streams, 1)
-	seen := ha.NodeStatus{Records: &record.Cluster{}}
+	seen := ha.NodeStatus{Records: &stored.Cluster{}}
 	for deadline := time.Now().Add(time.Minute); len(handler.streams) > 0; mock.Add(time.Second) {
 		require.True(t, time.Now().Before(deadline), "client was not disconnected")
 		for range 100 {

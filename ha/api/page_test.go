@@ -13,7 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // nodeWithoutRecords is a node that has not read any records.
@@ -23,7 +23,7 @@ func (nodeWithoutRecords) Promise(context.Context, ha.PromiseRequest) (ha.Promis
 	return ha.Promise{}, nil
 }
 
-func (nodeWithoutRecords) Cluster() (string, *record.Cluster, time.Time) {
+func (nodeWithoutRecords) Cluster() (string, *stored.Cluster, time.Time) {
 	return "orders", nil, time.Time{}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/httpcommand"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -41,7 +42,7 @@ func readConfigBody(body []byte) (configBody, error) {
 		return configBody{}, httpcommand.Refuse(http.StatusBadRequest, "%s: expected true, false or null", pauseKey)
 	}
 	delete(keys, pauseKey)
-	return configBody{rest: record.Encode(keys), pause: &on, alone: len(keys) == 0}, nil
+	return configBody{rest: stored.Encode(keys), pause: &on, alone: len(keys) == 0}, nil
 }
 
 // pause turns maintenance mode on or off.

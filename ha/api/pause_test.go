@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestPause verifies that Patroni's tools can start and end maintenance mode through /config, and
@@ -54,7 +55,7 @@ func TestPause(t *testing.T) {
 		require.Equal(t, 400, s.ask("b", http.MethodPut, "/config", `{"pause":false}`).status)
 
 		// The leader repairs a record with the wrong pause state.
-		s.write(now.Config.Guard(s.keys.Config()), dcs.Op{Key: s.keys.Config(), Value: now.Config.Value.WithPause(false)})
+		s.write(now.Config.Guard(s.keys.Config()), dcs.Op{Key: s.keys.Config(), Value: stored.EncodeWithPause(now.Config.Value, false)})
 		s.await("the record to show maintenance mode", func() bool { return s.records().Config.Value.Pause })
 
 		answer = s.ask("c", http.MethodPatch, "/config", `{"pause":null}`)

@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -109,7 +110,7 @@ func TestBareNodeDoesNotAcceptConfig(t *testing.T) {
 }
 
 // records returns the current records in the store.
-func (s *simulated) records() record.Cluster {
+func (s *simulated) records() stored.Cluster {
 	now, err := ha.ReadRecords(context.Background(), s.Store(), s.keys)
 	require.NoError(s.t, err)
 	return now
@@ -125,7 +126,7 @@ func (s *simulated) healthy() bool {
 			streaming++
 		}
 	}
-	copies := slices.ContainsFunc(now.Members, func(h record.Host) bool { return h.Value.Floor != nil }) // a node below its minimum recovery point cannot be promoted
+	copies := slices.ContainsFunc(now.Members, func(h stored.Host) bool { return h.Value.Floor != nil }) // a node below its minimum recovery point cannot be promoted
 	return err == nil && !copies && now.Status.Value.Gate == "open" && now.Status.Value.Leader == now.Leader.Holder && streaming == 2 && len(now.Quorum.Value.Members) == 2
 }
 
@@ -289,7 +290,7 @@ func TestFailoverWithoutPromotion(t *testing.T) {
 		}
 		s.await("the leader lock to expire", func() bool { return !s.records().Leader.Held() })
 		s.Start("b")
-		s.await("an election", func() bool { return s.records().Failover.Value.Phase == record.PhaseFencing })
+		s.await("an election", func() bool { return s.records().Failover.Value.Phase == stored.PhaseFencing })
 		answer := s.ask("b", http.MethodPost, "/failover", `{"candidate":"b","allow_data_loss":true}`)
 		require.Equal(t, http.StatusServiceUnavailable, answer.status, answer.body)
 		require.Equal(t, "unknown", answer.outcome)

@@ -3,12 +3,12 @@ package api
 import (
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // PatroniVersion is the Patroni version that the responses are compatible with.
-const PatroniVersion = record.PatroniVersion
+const PatroniVersion = stored.PatroniVersion
 
 // roleWitness is the role of a witness. Patroni has no such role, so its clients ignore the node.
 const roleWitness = "witness"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -16,7 +16,7 @@ const pingTimeout = 2 * time.Second
 
 // verdict determines whether clients can write, from the most recently read records and this node's
 // own state.
-func (h *Handler) verdict(ctx context.Context, records *record.Cluster, read time.Time) clusterstate.Verdict {
+func (h *Handler) verdict(ctx context.Context, records *stored.Cluster, read time.Time) clusterstate.Verdict {
 	now := h.cfg.Clock.Now()
 	health := Health{}
 	if h.cfg.Health != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/httpcommand"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/watch"
 	"github.com/pghad/pghad/pg"
 )
@@ -122,7 +123,7 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
 
 // reportOf builds a node's report. The address argument is the node's last known address, which is
 // needed while its member record is missing.
-func reportOf(health Health, records *record.Cluster, address string, now time.Time) watch.Report {
+func reportOf(health Health, records *stored.Cluster, address string, now time.Time) watch.Report {
 	report := watch.Report{
 		Cluster: health.Cluster, Role: watch.RoleNone, Agents: []string{},
 		Node:     health.Name,
@@ -185,7 +186,7 @@ func (h Health) isUnconfirmedPrimary(now time.Time) bool {
 }
 
 // recordedPrimary returns the primary according to the records, or zero if there is no leader.
-func recordedPrimary(records *record.Cluster) watch.Server {
+func recordedPrimary(records *stored.Cluster) watch.Server {
 	term, err := records.InOffice()
 	if err != nil {
 		return watch.Server{}
@@ -205,7 +206,7 @@ func recordedPrimary(records *record.Cluster) watch.Server {
 }
 
 // addressOf returns the published host:port of a node's server, or "" if there is none.
-func addressOf(records *record.Cluster, node string) string {
+func addressOf(records *stored.Cluster, node string) string {
 	member, _ := records.Member(node)
 	host, port, err := member.Address()
 	if err != nil {

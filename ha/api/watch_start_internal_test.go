@@ -10,8 +10,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/httpcommand"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -19,7 +19,7 @@ import (
 type startingLeader struct{ Promiser }
 
 func (startingLeader) Status() ha.NodeStatus {
-	return ha.NodeStatus{Name: "a", Cluster: "orders", Term: 3, Records: &record.Cluster{}}
+	return ha.NodeStatus{Name: "a", Cluster: "orders", Term: 3, Records: &stored.Cluster{}}
 }
 
 // TestStartingLeaderIsNotOpen verifies that a watcher does not send clients to such a leader because

@@ -18,7 +18,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/watch"
@@ -132,7 +132,7 @@ func TestWatchWithoutAStore(t *testing.T) {
 		unconfirmed bool
 	}{
 		"primary":            {func(*ha.NodeStatus) {}, watch.RoleNone, true},
-		"empty store":        {func(s *ha.NodeStatus) { s.Records = &record.Cluster{} }, watch.RoleNone, true},
+		"empty store":        {func(s *ha.NodeStatus) { s.Records = &stored.Cluster{} }, watch.RoleNone, true},
 		"outdated records":   {func(s *ha.NodeStatus) { s.Term, s.Records = 3, ordersRecords() }, watch.RolePrimary, true},
 		"another leader":     {func(s *ha.NodeStatus) { s.Name, s.Records = "b", ordersRecords() }, watch.RoleNone, false},
 		"not in maintenance": {func(s *ha.NodeStatus) { s.Local.Maintenance = false }, watch.RoleNone, false},

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Simulation describes an agent for [Check]. Only Agent is required.
@@ -193,7 +194,7 @@ func (s *simulation) detectCluster() func(host string, txn dcs.Txn) {
 			detected = op.Key == keys.Initialize() || op.Key == keys.Leader() ||
 				strings.HasPrefix(op.Key, keys.Member("")) || strings.HasPrefix(op.Key, keys.Alive(""))
 			if detected && keys != s.keys {
-				s.keys, s.reader = keys, record.NewReader(keys)
+				s.keys, s.reader = keys, stored.NewReader(keys)
 				s.oracle.useKeys()
 			}
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // The keys of the cluster configuration that simulated agents apply.
@@ -124,7 +125,7 @@ func (d *console) configureAs(ctx context.Context, key string, value func(goal) 
 		if err != nil {
 			return err
 		}
-		values[key] = record.Encode(value(now))
+		values[key] = stored.Encode(value(now))
 		_, err = d.cmd.WriteConfig(ctx, read, values, d.agent.Name)
 		if errors.Is(err, dcs.ErrConflict) {
 			return fmt.Errorf("configuration was changed concurrently: %w", err)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // The rules of the simulation of two clusters, in addition to ruleLastCopy. Mutant patches refer to
@@ -183,8 +183,8 @@ func (c *copies) checkOwnCommits(s *site) {
 // primary was replaced before it acknowledged anything. See docs/standby.md.
 func (c *copies) failedBeforeServing(s *site, inherited *ackedCommit) bool {
 	history := s.records.History.Value
-	first := slices.IndexFunc(history, func(t record.Term) bool { return t.SwitchAt != 0 })
-	if c.node(inherited.Node).home == s || first < 0 || first == len(history)-1 || history[0].Cause != record.CausePromoted {
+	first := slices.IndexFunc(history, func(t stored.Term) bool { return t.SwitchAt != 0 })
+	if c.node(inherited.Node).home == s || first < 0 || first == len(history)-1 || history[0].Cause != stored.CausePromoted {
 		return false
 	}
 	for _, row := range c.lastCopy.acked {

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -225,7 +225,7 @@ func (c *copies) needsRepair(n, primary *siteNode) string {
 	if n == primary || !n.enabled || upstream != "" && c.shownAsStreaming(n) && !c.diverges(n.name, primary.name) {
 		return ""
 	}
-	doubtful := slices.ContainsFunc(n.home.records.History.Value, func(t record.Term) bool {
+	doubtful := slices.ContainsFunc(n.home.records.History.Value, func(t stored.Term) bool {
 		return t.ID > n.home.term && t.Loss != nil && len(t.Loss.Doubtful) > 0
 	})
 	switch diverges := c.diverges(n.name, primary.name); {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // site is one of the two clusters, together with its store.
@@ -19,8 +20,8 @@ type site struct {
 	mount     string      // the prefix under which its store appears in the simulated store
 	namespace string
 	keys      record.Keys
-	reader    *record.Reader
-	records   record.Cluster // as of the last poll
+	reader    *stored.Reader
+	records   stored.Cluster // as of the last poll
 	lockedBy  *siteNode      // the last node that acquired the leader or standby leader lock
 
 	exists  bool           // the cluster has been created
@@ -53,7 +54,7 @@ func newSite(name string, separateStore bool) (*site, error) {
 	if s.keys, err = record.NewKeys(s.namespace, cluster); err != nil {
 		return nil, fmt.Errorf("could not create the keys of cluster %s: %w", name, err)
 	}
-	s.reader = record.NewReader(s.keys)
+	s.reader = stored.NewReader(s.keys)
 	return s, nil
 }
 
@@ -71,7 +72,7 @@ func (s *site) relativeKey(key string) (string, bool) {
 }
 
 // leaderLock returns the lock that the cluster's leader holds.
-func (s *site) leaderLock() record.Lock {
+func (s *site) leaderLock() stored.Lock {
 	if s.records.Follows() {
 		return s.records.StandbyLeader
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -23,13 +24,13 @@ import (
 func TestDuplicateNode(t *testing.T) {
 	keys, agent := withDuplicate(t, "c", quorum.ModeQuorum)
 	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgtest.Config{}}, func(w *hatest.World) {
-		read := func() record.Cluster {
+		read := func() stored.Cluster {
 			now, err := ha.ReadRecords(t.Context(), w.Store(), keys)
 			require.NoError(t, err)
 			return now
 		}
 		// counted reports whether quorum member c runs on the given host and streams from a.
-		counted := func(now record.Cluster, host string) bool {
+		counted := func(now stored.Cluster, host string) bool {
 			published, there := now.Member("c")
 			inQuorum := slices.ContainsFunc(now.Quorum.Value.Members, func(m quorum.Member) bool { return m.Node == "c" && m.Incarnation == published.Incarnation })
 			return there && inQuorum && published.Place == host && w.Cluster().Server(host).Receiver == "a"
@@ -78,7 +79,7 @@ func TestDuplicateNode(t *testing.T) {
 func TestDuplicateNodeInMaintenance(t *testing.T) {
 	keys, agent := withDuplicate(t, "a", quorum.ModeAsync)
 	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgtest.Config{}}, func(w *hatest.World) {
-		read := func() record.Cluster {
+		read := func() stored.Cluster {
 			now, err := ha.ReadRecords(t.Context(), w.Store(), keys)
 			require.NoError(t, err)
 			return now

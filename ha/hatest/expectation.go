@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg"
 )
@@ -445,7 +446,7 @@ func (s *simulation) publishedReason(node string) string {
 	if err != nil {
 		return ""
 	}
-	published, err := record.Decode[record.Member](kv.Key, kv.Value)
+	published, err := stored.Decode[stored.Member](kv.Key, kv.Value)
 	if err != nil {
 		return ""
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/hatest"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // failoverPlan disconnects the primary of a three-node cluster while a client is writing.
@@ -196,19 +196,19 @@ func describeWrite(op dcs.Op) string {
 		return key + ": acquire"
 	case op.Delete:
 	case key == "quorum":
-		recorded := decodeWrite[record.Quorum](op)
+		recorded := decodeWrite[stored.Quorum](op)
 		if recorded.Deposable {
 			return fmt.Sprintf("%s: %s, deposable", key, recorded.Config)
 		}
 		return fmt.Sprintf("%s: %s", key, recorded.Config)
 	case key == "failover_state":
-		state := decodeWrite[record.FailoverState](op)
-		if state.Phase == record.PhaseFencing {
+		state := decodeWrite[stored.FailoverState](op)
+		if state.Phase == stored.PhaseFencing {
 			return fmt.Sprintf("%s: election %d, %s", key, state.ID, state.Phase)
 		}
 		return fmt.Sprintf("%s: election %d, %s by %s", key, state.ID, state.Phase, state.Winner)
 	case key == "history":
-		history := decodeWrite[record.History](op)
+		history := decodeWrite[stored.History](op)
 		term := history[len(history)-1]
 		if term.SwitchAt == 0 {
 			return fmt.Sprintf("%s: term %d reserves timeline %d", key, term.ID, term.Timeline)
@@ -217,11 +217,11 @@ func describeWrite(op dcs.Op) string {
 	case key == "timeline":
 		return fmt.Sprintf("%s: %s", key, op.Value)
 	case key == "current_promoting_host":
-		return key + ": " + decodeWrite[record.Promoting](op).Host
+		return key + ": " + decodeWrite[stored.Promoting](op).Host
 	case strings.HasPrefix(key, "election/"):
-		return fmt.Sprintf("%s: WAL ends at %s", key, decodeWrite[record.Vote](op).Position.LSN)
+		return fmt.Sprintf("%s: WAL ends at %s", key, decodeWrite[stored.Vote](op).Position.LSN)
 	case strings.HasPrefix(key, "members/"):
-		if term := decodeWrite[record.Member](op).Missing; term != 0 {
+		if term := decodeWrite[stored.Member](op).Missing; term != 0 {
 			return fmt.Sprintf("%s: suspects the primary of term %d", key, term)
 		}
 	}

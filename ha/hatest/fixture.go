@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -133,14 +134,14 @@ func (f *Fixture) newNode(name string) *FixtureNode {
 // bootstrap initializes and starts the primary, and writes the records of term 1.
 func (f *Fixture) bootstrap(ctx context.Context, primary *FixtureNode, recorded quorum.Config) {
 	panicOn(primary.Postgres.Init(ctx))
-	election := record.FailoverState{
-		Format: record.Format, ID: 1, Nonce: fixtureNonce, Phase: record.PhaseTaken, Winner: primary.Member, Electorate: recorded.D(),
+	election := stored.FailoverState{
+		Format: stored.Format, ID: 1, Nonce: fixtureNonce, Phase: stored.PhaseTaken, Winner: primary.Member, Electorate: recorded.D(),
 	}
 	lease := orPanic(primary.Locker.TryAcquireWith(ctx, f.Keys.Leader(), []byte(primary.Name), dcs.Txn{Then: []dcs.Op{
 		{Key: f.Keys.Initialize(), Value: []byte(orPanic(primary.Postgres.OnDisk(ctx)).SystemID)},
-		{Key: f.Keys.Quorum(), Value: record.Encode(record.Quorum{Format: record.Format, Version: 1, Nonce: fixtureNonce, Config: recorded})},
-		{Key: f.Keys.FailoverState(), Value: record.Encode(election)},
-		{Key: f.Keys.History(), Value: record.Encode(record.History{{ID: 1, Primary: primary.Name, Timeline: 1}})},
+		{Key: f.Keys.Quorum(), Value: stored.Encode(stored.Quorum{Format: stored.Format, Version: 1, Nonce: fixtureNonce, Config: recorded})},
+		{Key: f.Keys.FailoverState(), Value: stored.Encode(election)},
+		{Key: f.Keys.History(), Value: stored.Encode(stored.History{{ID: 1, Primary: primary.Name, Timeline: 1}})},
 	}}))
 	f.Office = ha.Office{Term: 1, Nonce: fixtureNonce, Timeline: 1, Recorded: recorded, Lease: lease}
 	panicOn(primary.Postgres.StartPrimary(ctx, lease, recorded.Setting()))
@@ -148,22 +149,22 @@ func (f *Fixture) bootstrap(ctx context.Context, primary *FixtureNode, recorded 
 
 // publish writes the records that a node's agent would publish.
 func (f *Fixture) publish(ctx context.Context, n *FixtureNode, isPrimary bool) {
-	member := record.Member{Format: record.Format, Incarnation: fixtureIncarnation, Role: "replica", State: "streaming"}
+	member := stored.Member{Format: stored.Format, Incarnation: fixtureIncarnation, Role: "replica", State: "streaming"}
 	if isPrimary {
 		member.Role, member.State = "primary", "running"
 	}
 	member.SetAddress(n.Name, fixturePort)
 	session := orPanic(n.Locker.Session(ctx))
-	ops := []dcs.Op{{Key: f.Keys.Member(n.Name), Value: record.Encode(member), Session: session}}
+	ops := []dcs.Op{{Key: f.Keys.Member(n.Name), Value: stored.Encode(member), Session: session}}
 	if isPrimary {
 		status := orPanic(n.Postgres.Status(ctx))
-		report := record.Status{Format: record.Format, Term: 1, Leader: n.Name, Flushed: status.Flushed, Gate: "open", Nodes: map[string]record.NodeStatus{}}
+		report := stored.Status{Format: stored.Format, Term: 1, Leader: n.Name, Flushed: status.Flushed, Gate: "open", Nodes: map[string]stored.NodeStatus{}}
 		for _, replica := range f.nodes[1:] {
-			report.Nodes[replica.Name] = record.NodeStatus{Stream: "streaming"}
+			report.Nodes[replica.Name] = stored.NodeStatus{Stream: "streaming"}
 		}
 		ops = append(ops,
-			dcs.Op{Key: f.Keys.Status(), Value: record.Encode(report)},
-			dcs.Op{Key: f.Keys.ReplicsInfo(), Value: record.Encode(record.ReplicsInfo{Format: record.Format, Senders: status.Senders})})
+			dcs.Op{Key: f.Keys.Status(), Value: stored.Encode(report)},
+			dcs.Op{Key: f.Keys.ReplicsInfo(), Value: stored.Encode(stored.ReplicsInfo{Format: stored.Format, Senders: status.Senders})})
 	} else {
 		n.MemberLock = orPanic(n.Locker.TryAcquire(ctx, f.Keys.QuorumMember(n.Name), []byte(n.Member.String())))
 	}
@@ -185,7 +186,7 @@ func (f *Fixture) Upstream(source, standby string) pg.Upstream {
 }
 
 // Records returns the cluster's current records.
-func (f *Fixture) Records() record.Cluster {
+func (f *Fixture) Records() stored.Cluster {
 	return orPanic(ha.ReadRecords(context.Background(), f.Store.Client("fixture"), f.Keys))
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 const ruleForeign = "foreign records obeyed"
@@ -66,7 +67,7 @@ func (s *simulation) wrongStore(i Incident, h *host) (undo func()) {
 			s.violatef(ruleForeign, "%s remembers the records of another cluster", h.name)
 		}
 	})
-	s.checkReplacement(h, record.Parse(s.keys, records))
+	s.checkReplacement(h, stored.Parse(s.keys, records))
 	restart := func(prefix string) {
 		h.agent.foreign = prefix
 		if h.Alive() {
@@ -82,12 +83,12 @@ func (s *simulation) wrongStore(i Incident, h *host) (undo func()) {
 // state joins the cluster that it is configured for.
 func knowsItsCluster(state localstate.LocalState) bool {
 	kept := safeguard.Remembered(state)
-	return state.SystemID != "" && record.Origin(kept.History, kept.Quorum) != ""
+	return state.SystemID != "" && stored.Origin(kept.History, kept.Quorum) != ""
 }
 
 // checkReplacement runs the safeguard checks that the daemon makes before it starts a node. It
 // reports a violation if another cluster's records would allow the node's data to be replaced.
-func (s *simulation) checkReplacement(h *host, now record.Cluster) {
+func (s *simulation) checkReplacement(h *host, now stored.Cluster) {
 	f := safeguard.Facts{
 		Node: h.name, State: h.disk, Records: now, Data: safeguard.Data{Present: true, SystemID: h.disk.SystemID}, HasMarker: true,
 	}
@@ -111,29 +112,29 @@ func (s *simulation) foreignRecords(kind string) []dcs.KV {
 			system = h.disk.SystemID
 		}
 	}
-	history := record.History{{ID: 1, Primary: "a", Timeline: 1, At: at, Cause: record.CauseCreated}}
+	history := stored.History{{ID: 1, Primary: "a", Timeline: 1, At: at, Cause: stored.CauseCreated}}
 	if s.plan.Seed%2 == 0 {
 		history[0].Origin = nonce
 	}
 	var kvs []dcs.KV
 	if kind != "young" {
 		term = 100_000
-		history = history.With(record.Term{ID: term, Primary: "a", Timeline: 1, At: at, Cause: record.CauseReturned})
+		history = history.With(stored.Term{ID: term, Primary: "a", Timeline: 1, At: at, Cause: stored.CauseReturned})
 	}
 	if kind == "restored" || kind == "other" {
-		history[1].Cause = record.CauseReplaced
-		kvs = append(kvs, dcs.KV{Key: s.keys.Generation(), Value: record.Encode(record.Generation{
-			Format: record.Format, Number: 3, Nonce: nonce, Cause: record.GenerationRestored, Node: "a", Term: term, Former: system, At: at, Finished: at,
+		history[1].Cause = stored.CauseReplaced
+		kvs = append(kvs, dcs.KV{Key: s.keys.Generation(), Value: stored.Encode(stored.Generation{
+			Format: stored.Format, Number: 3, Nonce: nonce, Cause: record.GenerationRestored, Node: "a", Term: term, Former: system, At: at, Finished: at,
 		})})
 	}
-	recorded := record.Quorum{Format: record.Format, Version: term, Nonce: nonce, Mode: quorum.ModeQuorum, Primary: primary}
-	election := record.FailoverState{Format: record.Format, ID: term, Nonce: nonce, Phase: record.PhaseTaken, Electorate: recorded.D(), Winner: primary}
+	recorded := stored.Quorum{Format: stored.Format, Version: term, Nonce: nonce, Mode: quorum.ModeQuorum, Primary: primary}
+	election := stored.FailoverState{Format: stored.Format, ID: term, Nonce: nonce, Phase: stored.PhaseTaken, Electorate: recorded.D(), Winner: primary}
 	return append(kvs,
 		dcs.KV{Key: s.keys.Initialize(), Value: []byte(system)},
 		dcs.KV{Key: s.keys.Leader(), Value: []byte("a"), Created: 1},
-		dcs.KV{Key: s.keys.Quorum(), Value: record.Encode(recorded)},
-		dcs.KV{Key: s.keys.FailoverState(), Value: record.Encode(election)},
-		dcs.KV{Key: s.keys.History(), Value: record.Encode(history)},
+		dcs.KV{Key: s.keys.Quorum(), Value: stored.Encode(recorded)},
+		dcs.KV{Key: s.keys.FailoverState(), Value: stored.Encode(election)},
+		dcs.KV{Key: s.keys.History(), Value: stored.Encode(history)},
 	)
 }
 

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // storeElection is roughly how long a replicated store is unresponsive after it loses its leader.
@@ -45,13 +45,13 @@ func (s *simulation) trackEmbeddedStore() {
 // repairStore implements "dcs-repair NODE". An operator restarts the store from that node's member,
 // which has only the records of the last "dcs-copy", and declares the hosts that are down lost.
 func (s *simulation) repairStore(survivor *host) (undo func()) {
-	repair := record.Repair{Format: record.Format, Node: survivor.name}
+	repair := stored.Repair{Format: stored.Format, Node: survivor.name}
 	for _, h := range s.world.machines() {
 		if h.Down {
 			repair.Lost = append(repair.Lost, h.name)
 		}
 	}
 	s.oracle.knowsOfLostTerms = true
-	declaration := dcs.KV{Key: s.keys.Repair(survivor.name), Value: record.Encode(repair)}
+	declaration := dcs.KV{Key: s.keys.Repair(survivor.name), Value: stored.Encode(repair)}
 	return s.replaceStore(append(slices.Clone(s.copied), declaration))
 }

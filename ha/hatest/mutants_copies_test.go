@@ -28,7 +28,7 @@ func storedWorld(t *testing.T, name string, expect []string) world {
 	t.Helper()
 	if !strings.HasPrefix(name, "copies/") {
 		readPlan(t, name)
-		return stored(name)
+		return storedPlan(name)
 	}
 	written := readCopiesPlan(t, filepath.Join("testdata", name+".plan"))
 	return copiesWorld(func(seed uint64) *hatest.CopiesPlan {

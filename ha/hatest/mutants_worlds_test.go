@@ -63,10 +63,10 @@ func drawn(plan func(seed uint64) hatest.Plan) world {
 	}
 }
 
-// stored returns a world that runs one stored plan. Seed 1 runs the plan as written. Later seeds
+// storedPlan returns a world that runs one stored plan. Seed 1 runs the plan as written. Later seeds
 // vary the event schedule, so that the plan keeps catching its mutant when unrelated changes shift
 // the timing.
-func stored(name string) world {
+func storedPlan(name string) world {
 	return func(t *testing.T, seed uint64) hatest.Result {
 		t.Helper()
 		p := readPlan(t, name)

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -180,27 +181,27 @@ func (d *console) maintenance(ctx context.Context, on bool) error {
 }
 
 // invalidSwitchovers generate the invalid switchover records for the "garbage" incident.
-var invalidSwitchovers = map[string]func(now record.Cluster) (phase, value string){
-	"null": func(record.Cluster) (phase, value string) {
+var invalidSwitchovers = map[string]func(now stored.Cluster) (phase, value string){
+	"null": func(stored.Cluster) (phase, value string) {
 		return "scheduled", `{"hostname": null, "timeline": null, "destination": null}`
 	},
-	"host": func(now record.Cluster) (phase, value string) {
-		return "scheduled", string(record.Encode(record.Switchover{Hostname: "nobody", Timeline: now.Timeline.Value}))
+	"host": func(now stored.Cluster) (phase, value string) {
+		return "scheduled", string(stored.Encode(stored.Switchover{Hostname: "nobody", Timeline: now.Timeline.Value}))
 	},
-	"timeline": func(now record.Cluster) (phase, value string) {
-		return "scheduled", string(record.Encode(record.Switchover{Hostname: now.Leader.Holder, Timeline: now.Timeline.Value + pg.Timeline(7)}))
+	"timeline": func(now stored.Cluster) (phase, value string) {
+		return "scheduled", string(stored.Encode(stored.Switchover{Hostname: now.Leader.Holder, Timeline: now.Timeline.Value + pg.Timeline(7)}))
 	},
-	"phase": func(now record.Cluster) (phase, value string) {
-		return "dancing", string(record.Encode(record.Switchover{Hostname: now.Leader.Holder}))
+	"phase": func(now stored.Cluster) (phase, value string) {
+		return "dancing", string(stored.Encode(stored.Switchover{Hostname: now.Leader.Holder}))
 	},
-	"json":   func(record.Cluster) (phase, value string) { return "scheduled", `{"hostname": "a", ` },
-	"newer":  func(record.Cluster) (phase, value string) { return "scheduled", `{"format": 99, "hostname": "a"}` },
-	"middle": func(record.Cluster) (phase, value string) { return "stopping", `{"hostname": "a"}` },
-	"half":   func(record.Cluster) (phase, value string) { return "committed", "" },
-	"failed": func(record.Cluster) (phase, value string) {
+	"json":   func(stored.Cluster) (phase, value string) { return "scheduled", `{"hostname": "a", ` },
+	"newer":  func(stored.Cluster) (phase, value string) { return "scheduled", `{"format": 99, "hostname": "a"}` },
+	"middle": func(stored.Cluster) (phase, value string) { return "stopping", `{"hostname": "a"}` },
+	"half":   func(stored.Cluster) (phase, value string) { return "committed", "" },
+	"failed": func(stored.Cluster) (phase, value string) {
 		return "failed", `{"reason": "called off, however far it had come"}`
 	},
-	"empty": func(record.Cluster) (phase, value string) { return "", "" },
+	"empty": func(stored.Cluster) (phase, value string) { return "", "" },
 }
 
 // deletedLocks are the locks that the "delete-lock" incident can delete. The leader lock is named

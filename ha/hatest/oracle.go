@@ -8,6 +8,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -63,7 +65,7 @@ type oracle struct {
 	recorded    quorum.Config        // the last quorum record; survives a wipe of the store
 	version     uint64               // the highest version that the quorum record ever had
 	taken       uint64               // the highest term in which a node became leader
-	handover    record.FailoverState // the latest handover, which stays valid if the store then loses its record
+	handover    stored.FailoverState // the latest handover, which stays valid if the store then loses its record
 	promises    []promiseGiven
 	fewReplicas map[string]bool   // see trackReplicas
 	zoned       bool              // see checkZones
@@ -137,7 +139,7 @@ func (o *oracle) useKeys() {
 	s := o.sim
 	o.keys, o.byLeader = protected(s.keys)
 	o.read = []string{
-		s.keys.Leader(), s.keys.Leader() + record.TwinSuffix, s.keys.Quorum(), s.keys.History(), s.keys.FailoverState(), s.keys.SwitchoverState(), s.keys.SwitchoverMaster(),
+		s.keys.Leader(), s.keys.Leader() + leasing.TwinSuffix, s.keys.Quorum(), s.keys.History(), s.keys.FailoverState(), s.keys.SwitchoverState(), s.keys.SwitchoverMaster(),
 		s.keys.Maintenance(), s.keys.MaintenanceTS(), s.keys.MaintenanceMaster(), s.keys.Config(), s.keys.SyncReplica(),
 	}
 	o.votes = s.keys.Prefix() + "election/"
@@ -357,7 +359,7 @@ func (o *oracle) committed(host string, txn dcs.Txn) {
 func (o *oracle) recordsRebuilt(host string, op dcs.Op, txn dcs.Txn) {
 	s := o.sim
 	all := slices.ContainsFunc(txn.Then, func(other dcs.Op) bool { return other.Key == s.keys.Initialize() })
-	next, err := record.Decode[record.Quorum](op.Key, op.Value)
+	next, err := stored.Decode[stored.Quorum](op.Key, op.Value)
 	if !s.staleStore || err != nil || !all && (next.Version <= o.version || s.trustsStore(host)) {
 		return
 	}
@@ -392,7 +394,7 @@ func (o *oracle) releaseUnusedTimelines(txn dcs.Txn) {
 		if op.Key != o.sim.keys.History() {
 			continue
 		}
-		history, err := record.Decode[record.History](op.Key, op.Value)
+		history, err := stored.Decode[stored.History](op.Key, op.Value)
 		if err != nil {
 			return
 		}
@@ -434,7 +436,7 @@ func (o *oracle) check() {
 	for _, m := range recorded.Members {
 		count(m)
 	}
-	if holders < recorded.K+1 && !slices.ContainsFunc(s.records.History.Value, func(t record.Term) bool { return s.decidesLoss(t, o.top) }) {
+	if holders < recorded.K+1 && !slices.ContainsFunc(s.records.History.Value, func(t stored.Term) bool { return s.decidesLoss(t, o.top) }) {
 		s.violatef(o.ruleOf(o.top, ruleLatent), "%s (%s), acknowledged by %s, is on %d of %v, but the quorum record requires %d",
 			o.top.ID, positionOf(o.top), o.top.Node, holders, recorded.D(), recorded.K+1)
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -34,11 +34,11 @@ func (s *simulation) guarded(h *host) bool {
 // operator can do so by forcing an election, or by declaring one node's data to be the only valid
 // copy. In the second case that data may be on an older timeline than the commit, provided that no
 // later term started the commit's timeline.
-func (s *simulation) decidesLoss(term record.Term, row pgtest.Commit) bool {
-	if term.Loss == nil || term.Cause != record.CauseOperator {
+func (s *simulation) decidesLoss(term stored.Term, row pgtest.Commit) bool {
+	if term.Loss == nil || term.Cause != stored.CauseOperator {
 		return false
 	}
-	return term.Timeline > row.Timeline || term.Parent == 0 && !slices.ContainsFunc(s.records.History.Value, func(later record.Term) bool {
+	return term.Timeline > row.Timeline || term.Parent == 0 && !slices.ContainsFunc(s.records.History.Value, func(later stored.Term) bool {
 		return later.ID > term.ID && later.Timeline > term.Timeline && later.Timeline <= row.Timeline
 	})
 }

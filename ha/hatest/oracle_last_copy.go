@@ -5,8 +5,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -47,7 +47,7 @@ type hostEffect struct {
 // withinLag reports whether a failover in async mode may lose the commit. That is the case if the
 // commit is within maxLag of the last position that its primary published, or after that position.
 func (c *ackedCommit) withinLag(maxLag pg.LSN) bool {
-	status, err := record.Decode[record.Status]("status", c.status.value)
+	status, err := stored.Decode[stored.Status]("status", c.status.value)
 	return err != nil || c.End+maxLag > status.Flushed
 }
 
@@ -147,5 +147,5 @@ func (s *simulation) mayDiscard(row *ackedCommit) bool {
 	if (row.async || s.oracle.endedAsync(row.Timeline)) && row.withinLag(clusterstate.DefaultMaxLag) {
 		return true
 	}
-	return slices.ContainsFunc(s.records.History.Value, func(term record.Term) bool { return s.decidesLoss(term, row.Commit) })
+	return slices.ContainsFunc(s.records.History.Value, func(term stored.Term) bool { return s.decidesLoss(term, row.Commit) })
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
@@ -27,7 +27,7 @@ func (s *simulation) newPrimary(host string, txn dcs.Txn) quorum.Member {
 		if op.Key != s.keys.Quorum() {
 			continue
 		}
-		if next, err := record.Decode[record.Quorum](op.Key, op.Value); err == nil && next.Primary.Node == host {
+		if next, err := stored.Decode[stored.Quorum](op.Key, op.Value); err == nil && next.Primary.Node == host {
 			return next.Primary
 		}
 	}
@@ -65,22 +65,22 @@ func (o *oracle) checkLeaderAcquired(host string, txn dcs.Txn) {
 	s.world.ReachIf(len(s.plan.Own) > 0 || s.plan.Next.TTL > 0, markSkewed)
 	state := before.Failover.Value
 	decided := state.Report != nil && state.Report.By != "" // by an operator
-	if state.Phase == record.PhaseWon && state.Loss != nil && before.Quorum.Value.Mode != quorum.ModeAsync && !decided && !o.elections[state.ID].doubtful {
+	if state.Phase == stored.PhaseWon && state.Loss != nil && before.Quorum.Value.Mode != quorum.ModeAsync && !decided && !o.elections[state.ID].doubtful {
 		s.violatef(ruleLoss, "%s became leader in mode %s although it may lack acknowledged commits", host, before.Quorum.Value.Mode)
 	}
-	if state.Phase == record.PhaseWon && !decided && s.mustNotWin(host) {
+	if state.Phase == stored.PhaseWon && !decided && s.mustNotWin(host) {
 		s.violatef(ruleElection, "%s became leader without an operator's decision, although it is tagged nofailover", host)
 	}
 	switch self := s.newPrimary(host, txn); {
-	case state.Phase == record.PhaseWon && state.Winner != self:
+	case state.Phase == stored.PhaseWon && state.Winner != self:
 		s.violatef(ruleElection, "%s became leader, but the winner is %s", host, state.Winner)
-	case state.Phase == record.PhaseWon && self != s.member(host):
+	case state.Phase == stored.PhaseWon && self != s.member(host):
 		s.world.Reach(markWinnerGone) // the winner lost its disk, so the lock will expire unused
-	case state.Phase == record.PhaseWon && state.Handover != nil:
+	case state.Phase == stored.PhaseWon && state.Handover != nil:
 		s.world.Reach(markHandover)
 		o.forbidInMaintenance(host, "took over by a handover")
 		o.checkHandoverWAL(host, *state.Handover)
-	case state.Phase != record.PhaseWon && before.Quorum.Value.Primary == self:
+	case state.Phase != stored.PhaseWon && before.Quorum.Value.Primary == self:
 		s.world.Reach(markReturn)
 		o.stillPrimary(host, "resumed leadership", self)
 	default:
@@ -119,7 +119,7 @@ func (o *oracle) stillPrimary(host, what string, self quorum.Member) {
 	if recorded == self && self != s.member(host) {
 		return // the host has since lost its disk, so the lock will expire unused
 	}
-	var last record.Term
+	var last stored.Term
 	for _, term := range s.records.History.Value {
 		if term.Primary == host {
 			last = term
@@ -143,9 +143,9 @@ func (o *oracle) stillPrimary(host, what string, self quorum.Member) {
 // stepped aside for another node, which then failed to catch up before the deadline.
 func (s *simulation) catchesUp(server pgtest.Server, winner string) bool {
 	up := s.servers.cluster.Server(server.Upstream)
-	gaveWay := slices.ContainsFunc(s.records.History.Value.Unpromoted(), func(t record.Term) bool { return t.Primary == winner })
+	gaveWay := slices.ContainsFunc(s.records.History.Value.Unpromoted(), func(t stored.Term) bool { return t.Primary == winner })
 	gaveWay = gaveWay || winner == s.records.Quorum.Value.Primary.Node && s.world.host(winner).disk.Doubt != "" // it stepped aside because its disk may have lost WAL
-	return s.world.host(server.Upstream) != nil && (server.Upstream != winner || gaveWay) && !up.Receiving && !up.Writable && slices.ContainsFunc(s.records.ValidVotes(), func(v record.Vote) bool {
+	return s.world.host(server.Upstream) != nil && (server.Upstream != winner || gaveWay) && !up.Receiving && !up.Writable && slices.ContainsFunc(s.records.ValidVotes(), func(v stored.Vote) bool {
 		return v.Member.Node == server.Upstream
 	})
 }
@@ -217,7 +217,7 @@ func (o *oracle) elected(host string) {
 // election checks a write of the election record.
 func (o *oracle) election(host string, value []byte) {
 	s := o.sim
-	state, err := record.Decode[record.FailoverState](s.keys.FailoverState(), value)
+	state, err := stored.Decode[stored.FailoverState](s.keys.FailoverState(), value)
 	if err == nil && state.Cause == string(election.CodeMissed) && state.ID > s.records.Failover.Value.ID {
 		o.deposed = s.world.Now()
 		s.world.Reach(markDeposed)
@@ -225,10 +225,10 @@ func (o *oracle) election(host string, value []byte) {
 	if err == nil {
 		o.recordElection(host, state)
 	}
-	if err == nil && state.Phase == record.PhaseTaken {
+	if err == nil && state.Phase == stored.PhaseTaken {
 		o.taken = max(o.taken, state.ID)
 	}
-	if err != nil || state.Phase != record.PhaseWon || state.Handover == nil || s.records.Failover.Value.ID == state.ID {
+	if err != nil || state.Phase != stored.PhaseWon || state.Handover == nil || s.records.Failover.Value.ID == state.ID {
 		return
 	}
 	s.world.Reach(markCommitPoint)
@@ -243,7 +243,7 @@ func (o *oracle) election(host string, value []byte) {
 // checkHandover checks the commit point of a switchover. The old primary must have stopped, and the
 // target must have all of its WAL. If the transaction was delayed, the old primary may already run
 // as a standby.
-func (o *oracle) checkHandover(host string, state record.FailoverState) {
+func (o *oracle) checkHandover(host string, state stored.FailoverState) {
 	s := o.sim
 	h := *state.Handover
 	recorded := s.records.Quorum.Value
@@ -265,7 +265,7 @@ func (o *oracle) checkHandover(host string, state record.FailoverState) {
 }
 
 // checkHandoverWAL checks that the target of a handover has exactly the WAL of the old primary.
-func (o *oracle) checkHandoverWAL(host string, h record.Handover) {
+func (o *oracle) checkHandoverWAL(host string, h stored.Handover) {
 	s := o.sim
 	if o.downWithLostWAL(host) {
 		return

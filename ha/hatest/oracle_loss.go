@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg/pgtest"
 )
 
@@ -34,14 +34,14 @@ type electionFacts struct {
 }
 
 // recordElection observes a write of the election record by host.
-func (o *oracle) recordElection(host string, state record.FailoverState) {
+func (o *oracle) recordElection(host string, state stored.FailoverState) {
 	s, before := o.sim, o.sim.records.Failover.Value
 	now := s.world.Now()
 	if state.Nonce != before.Nonce || state.ID != before.ID {
 		o.elections[state.ID] = electionFacts{opened: now}
 		return
 	}
-	if state.Phase != record.PhaseWon || before.Phase != record.PhaseFencing {
+	if state.Phase != stored.PhaseWon || before.Phase != stored.PhaseFencing {
 		return
 	}
 	facts := electionFacts{opened: o.elections[state.ID].opened, async: s.records.Quorum.Value.Mode == quorum.ModeAsync}
@@ -50,7 +50,7 @@ func (o *oracle) recordElection(host string, state record.FailoverState) {
 	facts.waited = now-facts.opened >= timeout-timeout/100 || h.rates > 0 || now < h.clockOKAt
 	votes := s.records.ValidVotes()
 	for _, m := range s.records.Quorum.Value.D() {
-		if n := slices.IndexFunc(votes, func(v record.Vote) bool { return v.Member == m }); n >= 0 {
+		if n := slices.IndexFunc(votes, func(v stored.Vote) bool { return v.Member == m }); n >= 0 {
 			facts.voters = append(facts.voters, m)
 			facts.doubtful = facts.doubtful || !votes[n].Whole
 		} else if !s.world.host(m.Node).Alive() || o.faults > 0 || o.lastFault > facts.opened {
@@ -110,7 +110,7 @@ func (o *oracle) lost(node string, row pgtest.Commit) {
 	for _, term := range history {
 		facts := o.elections[term.ID]
 		switch {
-		case term.Cause == record.CauseOperator:
+		case term.Cause == stored.CauseOperator:
 			// The permission covers only the chosen node, even if it was promoted in a later term.
 			if s.decidesLoss(term, row) && term.Primary == node &&
 				(term.Parent == 0 || term.Timeline > o.whole && term.Timeline <= s.servers.cluster.Server(node).Held.Timeline) {

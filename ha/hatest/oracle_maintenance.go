@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -25,7 +26,7 @@ func (o *oracle) trackMaintenance(changed []string) {
 		if err != nil {
 			continue
 		}
-		if published, err := record.Decode[record.Member](key, kv.Value); err == nil && published.Maintenance && cmp.Or(published.Place, h.name) == h.name {
+		if published, err := stored.Decode[stored.Member](key, kv.Value); err == nil && published.Maintenance && cmp.Or(published.Place, h.name) == h.name {
 			o.confirmed[h.name] = true
 		}
 	}

@@ -6,11 +6,12 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // markRecordChanges records the coverage marks for a change of the records.
-func (s *simulation) markRecordChanges(before, now record.Cluster) {
+func (s *simulation) markRecordChanges(before, now stored.Cluster) {
 	w := s.world
 	if before.Quorum.Value.Version == 0 {
 		return
@@ -33,24 +34,24 @@ func (s *simulation) markRecordChanges(before, now record.Cluster) {
 	}
 }
 
-func (s *simulation) markElectionChanges(before, now record.Cluster) {
+func (s *simulation) markElectionChanges(before, now stored.Cluster) {
 	w := s.world
 	if before.Leader.Held() && !now.Leader.Held() {
 		server := s.servers.cluster.Server(before.Leader.Holder)
 		w.ReachIf(serves(server), markLeaderExpired)
-		w.ReachIf(!server.Writable && before.Failover.Value.Phase == record.PhaseTaken &&
+		w.ReachIf(!server.Writable && before.Failover.Value.Phase == stored.PhaseTaken &&
 			server.Role == pg.RoleStandby, markTakenNotServed)
 	}
 	was, is := before.Failover.Value, now.Failover.Value
 	if is.ID == was.ID && is.Phase == was.Phase {
 		return
 	}
-	opened := is.ID > was.ID && is.Phase == record.PhaseFencing
+	opened := is.ID > was.ID && is.Phase == stored.PhaseFencing
 	w.ReachIf(opened, markElection)
-	w.ReachIf(opened && was.Phase == record.PhaseFencing, markElectionAgain)
-	w.ReachIf(opened && was.Phase == record.PhaseWon, markWinnerGone)
+	w.ReachIf(opened && was.Phase == stored.PhaseFencing, markElectionAgain)
+	w.ReachIf(opened && was.Phase == stored.PhaseWon, markWinnerGone)
 	w.ReachIf(opened && now.SwitchoverState.Value.Open(), markSwitchElection)
-	w.ReachIf(is.Phase == record.PhaseWon && is.Handover == nil, markWinner)
+	w.ReachIf(is.Phase == stored.PhaseWon && is.Handover == nil, markWinner)
 }
 
 // markPromotion records the coverage marks for a promotion.
@@ -113,9 +114,9 @@ func (s *simulation) phase() string {
 		return "maintenance"
 	case r.SwitchoverState.Value.Open():
 		return "switchover " + string(r.SwitchoverState.Value)
-	case state.Phase == record.PhaseFencing:
+	case state.Phase == stored.PhaseFencing:
 		return "election"
-	case state.Phase == record.PhaseWon:
+	case state.Phase == stored.PhaseWon:
 		return "won"
 	case !r.Leader.Held():
 		return "no leader"

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // promiseGiven is a member's promise not to vote, as received by the primary. Its times are in true
@@ -79,10 +79,10 @@ func (o *oracle) saved(h *host, before localstate.LocalState) {
 	if pledge <= before.Pledge || h.disk.Incarnation != before.Incarnation || h.rates > 0 || now < h.clockOKAt || s.destroyed[h.disk.Member(h.name)] {
 		return
 	}
-	if pledge < state.ID || pledge == state.ID && state.Phase == record.PhaseTaken {
+	if pledge < state.ID || pledge == state.ID && state.Phase == stored.PhaseTaken {
 		return
 	}
-	handsOver := func(to record.FailoverState, primary string) bool {
+	handsOver := func(to stored.FailoverState, primary string) bool {
 		return to.ID == pledge && to.Handover != nil && to.Handover.From.Node == primary
 	}
 	for _, p := range o.promises {

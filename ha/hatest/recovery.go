@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -173,14 +173,14 @@ func (s *simulation) blockedByUnknownTimeline() string {
 // the records from the other nodes, and powers them on again.
 func (s *simulation) rebuildWithoutPromotedNodes() {
 	followed := func(h *host) bool {
-		kept, _ := record.Decode[record.Remembered]("remembered", []byte(h.disk.Remembered)) // empty if there is no copy
+		kept, _ := stored.Decode[stored.Remembered]("remembered", []byte(h.disk.Remembered)) // empty if there is no copy
 		// A node that was catching up from a promoted one has streamed its timeline.
 		timeline := s.servers.cluster.Server(h.name).Held.Timeline
 		promoted := func(name string) bool { return s.world.host(name).disk.Strayed == timeline }
 		if h.disk.Strayed == 0 && timeline > kept.History.Newest() && slices.ContainsFunc(s.core(), promoted) {
 			return true
 		}
-		return slices.ContainsFunc(kept.History, func(t record.Term) bool {
+		return slices.ContainsFunc(kept.History, func(t stored.Term) bool {
 			return s.oracle.staleLeader[t.Primary] && t.Timeline == s.world.host(t.Primary).disk.Strayed
 		})
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
 )
@@ -27,8 +27,8 @@ func (s *simulation) preservedNodes() []string {
 	cluster, leader := s.servers.cluster, s.leader()
 	primary := cluster.Log(leader)
 	// An election can lose commits, or an operator can discard them without knowing of them.
-	inDoubt := slices.ContainsFunc(s.records.History.Value, func(t record.Term) bool {
-		return t.Loss != nil && (len(t.Loss.Doubtful) > 0 || t.Cause == record.CauseOperator)
+	inDoubt := slices.ContainsFunc(s.records.History.Value, func(t stored.Term) bool {
+		return t.Loss != nil && (len(t.Loss.Doubtful) > 0 || t.Cause == stored.CauseOperator)
 	})
 	return slices.DeleteFunc(s.core(), func(name string) bool {
 		if server := cluster.Server(name); name == leader || server.Receiver != "" || !server.Data {

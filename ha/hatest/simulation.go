@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
@@ -62,9 +63,9 @@ func Simulate(t *testing.T, plan Plan, transcript io.Writer) Result {
 
 // NodeAgent returns an agent that runs an unmodified ha.Node with the plan's configuration.
 func NodeAgent(plan Plan) Agent {
-	var reader *record.Reader // if nil, each node creates its own and reports the invalid keys
+	var reader *stored.Reader // if nil, each node creates its own and reports the invalid keys
 	if keys, err := record.NewKeys("service", cluster); err == nil {
-		reader = record.NewReader(keys)
+		reader = stored.NewReader(keys)
 	}
 	return func(ctx context.Context, env Env) error {
 		simworld.Share(env.Store)
@@ -142,8 +143,8 @@ type simulation struct {
 	timing   ha.Timing // the longest timing values of any agent
 	servers  *servers
 	keys     record.Keys
-	reader   *record.Reader
-	records  record.Cluster // the current contents of the store
+	reader   *stored.Reader
+	records  stored.Cluster // the current contents of the store
 	workload simworld.Noise
 	clients  []*client
 	hosts    []string // the hosts that clients connect to
@@ -175,7 +176,7 @@ type simulation struct {
 	// store. This ends the run, because the oracles no longer have a single history to check.
 	forked bool
 	// trustedHistory is the history that the store had when it was last known not to be stale.
-	trustedHistory  record.History
+	trustedHistory  stored.History
 	gone            string // the node that was removed after recovery; see Plan.Leaves
 	oracle          oracle
 	storeLastsUntil time.Duration // when an embedded store fails, unless a majority of the agents runs
@@ -199,7 +200,7 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	}
 	s.result.Matrix, s.lostHistories = map[string]int{}, map[pg.Timeline]pg.History{}
 	s.stateLost, s.dataSwapped = map[string]bool{}, map[string]bool{}
-	s.servers, s.reader = w.servers, record.NewReader(s.keys)
+	s.servers, s.reader = w.servers, stored.NewReader(s.keys)
 	for n, rate := range plan.Rates {
 		if n < len(w.machines()) {
 			w.machines()[n].Time.Rate = rate
@@ -440,7 +441,7 @@ func (s *simulation) blockedByRestoredStore() string {
 // those in the store.
 func (s *simulation) trustsStore(node string) bool {
 	known, state, recorded := s.world.host(node).disk, s.records.Failover.Value, s.records.Quorum.Value
-	kept, err := record.Decode[record.Remembered]("remembered", []byte(known.Remembered))
+	kept, err := stored.Decode[stored.Remembered]("remembered", []byte(known.Remembered))
 	if err == nil && kept.History.Forked(s.records.History.Value) != 0 {
 		return false
 	}
@@ -524,7 +525,7 @@ func (s *simulation) blockedByMaxLag() string {
 	if err != nil {
 		return ""
 	}
-	published := record.Parse(s.keys, kvs).PublishedBy(primary)
+	published := stored.Parse(s.keys, kvs).PublishedBy(primary)
 	if published.Timeline == 0 {
 		return ""
 	}

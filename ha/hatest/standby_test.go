@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgtest"
@@ -189,7 +190,7 @@ func (s *sites) awaitFollowing(standby, source site) {
 }
 
 // records returns the current records of a site.
-func (s *sites) records(of site) record.Cluster {
+func (s *sites) records(of site) stored.Cluster {
 	now, err := ha.ReadRecords(context.Background(), s.Store(), of.keys(s.t))
 	require.NoError(s.t, err)
 	return now
@@ -377,6 +378,6 @@ func (s *sites) promoteWithoutLeader(down time.Duration, allow bool) {
 	require.NoError(s.t, promote(allow))
 	require.NotEmpty(s.t, s.primary(far))
 	require.Equal(s.t, !allow, s.Cluster().Contains(s.primary(far), s.Cluster().Ledger()[0]), "the last commit survives")
-	reported := slices.ContainsFunc(s.records(far).History.Value, func(term record.Term) bool { return term.Loss != nil && term.Loss.Of.Node == leader })
+	reported := slices.ContainsFunc(s.records(far).History.Value, func(term stored.Term) bool { return term.Loss != nil && term.Loss.Of.Node == leader })
 	require.Equal(s.t, allow, reported, "the history reports a loss")
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -129,23 +130,23 @@ var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
 // primary returns the status of primary a. Node b streams from a, c streams from b, and d is down.
 func primary() ha.NodeStatus {
-	records := &record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}}
+	records := &stored.Cluster{Leader: stored.Lock{Holder: "a", Created: 1}}
 	records.Quorum.Value.Config = quorum.Config{
 		Mode: quorum.ModeQuorum, Primary: quorum.Member{Node: "a", Incarnation: "1"}, K: 2,
 		Members: []quorum.Member{{Node: "b", Incarnation: "1"}, {Node: "d", Incarnation: "1"}},
 	}
-	records.Members = []record.Host{
-		{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{Incarnation: "1"}}},
-		{Name: "b", Rec: record.Rec[record.Member]{Value: record.Member{Incarnation: "1", Received: 10, Replayed: 10}}},
-		{Name: "c", Rec: record.Rec[record.Member]{Value: record.Member{Incarnation: "1", Received: 3000, Replayed: 2000}}},
+	records.Members = []stored.Host{
+		{Name: "a", Rec: record.Rec[stored.Member]{Value: stored.Member{Incarnation: "1"}}},
+		{Name: "b", Rec: record.Rec[stored.Member]{Value: stored.Member{Incarnation: "1", Received: 10, Replayed: 10}}},
+		{Name: "c", Rec: record.Rec[stored.Member]{Value: stored.Member{Incarnation: "1", Received: 3000, Replayed: 2000}}},
 	}
 	records.Failover.Value.ID = 3
-	records.Status.Value = record.Status{Leader: "a", Term: 3, Logical: pg.Logical{Slots: []pg.LogicalSlot{{Name: "cdc", Database: "app"}}}}
-	records.History.Value = record.History{
-		{ID: 1, Primary: "a", At: "2026-01-01T00:00:00Z", Cause: record.CauseCreated},
-		{ID: 2, Primary: "b", At: "2026-01-01T00:00:01Z", Cause: record.CauseFailover},
-		{ID: 3, Primary: "a", At: "2026-01-01T00:00:02Z", Cause: record.CauseFailover},
-		{ID: 4, Primary: "a", At: "yesterday", Cause: record.CauseSwitchover},
+	records.Status.Value = stored.Status{Leader: "a", Term: 3, Logical: pg.Logical{Slots: []pg.LogicalSlot{{Name: "cdc", Database: "app"}}}}
+	records.History.Value = stored.History{
+		{ID: 1, Primary: "a", At: "2026-01-01T00:00:00Z", Cause: stored.CauseCreated},
+		{ID: 2, Primary: "b", At: "2026-01-01T00:00:01Z", Cause: stored.CauseFailover},
+		{ID: 3, Primary: "a", At: "2026-01-01T00:00:02Z", Cause: stored.CauseFailover},
+		{ID: 4, Primary: "a", At: "yesterday", Cause: stored.CauseSwitchover},
 	}
 	return ha.NodeStatus{
 		Name: "a", Cluster: "orders", AgentVersion: "1.2", At: now, Term: 3, WritableUntil: now.Add(7 * time.Second), Timing: ha.Timing{}.Defaults(),

@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // causeRestart is the cause label for an outage that ended because the same primary restarted
@@ -64,9 +65,9 @@ func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 	}
 	// Initialize every series to zero. Otherwise increase() would miss its first event.
 	causes := []string{
-		string(record.CauseFailover),
-		string(record.CauseOperator),
-		string(record.CauseSwitchover),
+		string(stored.CauseFailover),
+		string(stored.CauseOperator),
+		string(stored.CauseSwitchover),
 		causeRestart,
 	}
 	for _, cause := range causes {
@@ -141,13 +142,13 @@ func (c *counts) onElection(info ha.ElectionInfo) {
 		}
 	case "taken":
 		c.won = info.ID
-		c.cause = string(record.CauseFailover)
+		c.cause = string(stored.CauseFailover)
 		switch {
 		case info.Report == nil: // a switchover has no votes
-			c.cause = string(record.CauseSwitchover)
+			c.cause = string(stored.CauseSwitchover)
 			return
 		case info.Report.By != "":
-			c.cause = string(record.CauseOperator)
+			c.cause = string(stored.CauseOperator)
 		}
 		if info.ID == c.election {
 			c.electionSeconds.Observe(c.clock.Since(c.began).Seconds())

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -134,7 +134,7 @@ func readProtection(v view, emit func(float64, ...string)) {
 }
 
 func readReplayBehind(v view, emit func(float64, ...string)) {
-	var own record.Member
+	var own stored.Member
 	if v.Records != nil {
 		own, _ = v.Records.Member(v.Name)
 	}
@@ -213,7 +213,7 @@ func readHistory(v view, emit func(float64, ...string)) {
 	if v.Records == nil {
 		return
 	}
-	last := map[record.Cause]time.Time{}
+	last := map[stored.Cause]time.Time{}
 	for _, term := range v.Records.History.Value {
 		if at, err := time.Parse(time.RFC3339, term.At); err == nil && term.Cause != "" {
 			last[term.Cause] = at

@@ -1,28 +1,9 @@
-// Package record defines the keys of a cluster in the store and the versioned values under them.
-// Node, the REST API and the command line share it. Values are JSON, except where pgconsul or
-// Patroni use plain text. A record in a newer format is always an error (ErrNewer).
-//
-// Parse decodes the result of one List into a Cluster. That is not a consistent snapshot across
-// keys, so callers must follow these rules:
-//
-//   - Guard each write on every record that it depends on. A write that only the primary may make
-//     must also be guarded on the fencing token of `leader`.
-//   - Check Errs first. An unreadable record has the zero value, which otherwise means that the
-//     record does not exist.
-//   - After a write with an unknown outcome, read and rewrite the record before relying on it; see
-//     package dcs.
-//
-// In JSON, an LSN is a string, or a number of bytes where Patroni uses one. Durations include their
-// unit. The types in this package are plain values that can be read concurrently. Only a Reader has
-// internal state.
 package record
 
 import (
 	"fmt"
 	"strconv"
 	"strings"
-
-	"github.com/pghad/pghad/internal/leasing"
 )
 
 // Keys generates the names of a cluster's keys, /<namespace>/<cluster>/...
@@ -57,9 +38,6 @@ func ValidName(what, name string) error {
 	}
 	return nil
 }
-
-// TwinSuffix is the suffix of a lock's companion key.
-const TwinSuffix = leasing.TwinSuffix // .twin
 
 // Prefix returns the common prefix of all keys.
 func (k Keys) Prefix() string { return k.prefix }
@@ -103,24 +81,4 @@ func (k Keys) Repair(id string) string      { return k.prefix + "repairs/" + id 
 // Vote returns the key of host's vote in election id.
 func (k Keys) Vote(id uint64, host string) string {
 	return k.prefix + "election/" + strconv.FormatUint(id, 10) + "/" + host
-}
-
-// SlotPrefix is the prefix of the replication slots that pghad maintains for nodes.
-const SlotPrefix = "pghad_"
-
-// SlotName returns the name of the physical replication slot for a node. Slot names may contain
-// only a-z, 0-9 and _, so "_" is escaped as "__" and "-" as "_m". Different nodes never share a
-// slot, and ValidName keeps the name within PostgreSQL's limit of 63 bytes.
-func SlotName(node string) string { return SlotPrefix + slotEscape.Replace(node) }
-
-var (
-	slotEscape   = strings.NewReplacer("_", "__", "-", "_m")
-	slotUnescape = strings.NewReplacer("__", "_", "_m", "-")
-)
-
-// SlotNode is the inverse of SlotName. It returns false for any other slot.
-func SlotNode(slot string) (node string, ok bool) {
-	escaped, ok := strings.CutPrefix(slot, SlotPrefix)
-	node = slotUnescape.Replace(escaped)
-	return node, ok && node != "" && SlotName(node) == slot
 }

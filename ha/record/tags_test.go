@@ -8,18 +8,19 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestTagsAreOneFlatObject(t *testing.T) {
 	t.Parallel()
 	all := record.Tags{NoLoadBalance: true, CloneFrom: true, ReplicateFrom: "b", Free: map[string]string{"rack": "r1", "dc": "x"}}
-	text := record.Encode(record.Member{Tags: all})
+	text := stored.Encode(stored.Member{Tags: all})
 	require.Contains(t, string(text), `"tags":{"clonefrom":true,"dc":"x","noloadbalance":true,"rack":"r1","replicatefrom":"b"}`)
-	member, err := record.Decode[record.Member]("members/a", text)
+	member, err := stored.Decode[stored.Member]("members/a", text)
 	require.NoError(t, err)
 	require.True(t, all.Equal(member.Tags))
 	require.False(t, all.Equal(record.Tags{}))
-	require.NotContains(t, string(record.Encode(record.Member{})), "tags")
+	require.NotContains(t, string(stored.Encode(stored.Member{})), "tags")
 }
 
 func TestUnmarshalForeignTags(t *testing.T) {

@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
@@ -142,7 +143,7 @@ func (k *Keeper) keep(ctx context.Context, lease *lock.Lease) error {
 	for ctx.Err() == nil {
 		report, err := k.step(ctx, lease, tracker, &started)
 		if errors.Is(err, ha.ErrNoQuorumRecord) {
-			err = k.write(ctx, lease, record.Rec[record.Quorum]{})
+			err = k.write(ctx, lease, record.Rec[stored.Quorum]{})
 		}
 		if k.cfg.OnReport != nil {
 			k.cfg.OnReport(report, err)
@@ -190,7 +191,7 @@ var errStandby = errors.New("is a standby; promote it first")
 // write makes this server the recorded primary. The new record claims no copies on other servers,
 // so it is correct for any value of synchronous_standby_names. The first record keeps that value until
 // a standby has been added.
-func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec[record.Quorum]) error {
+func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec[stored.Quorum]) error {
 	view, err := k.cfg.Postgres.SyncView(ctx)
 	if err != nil {
 		return err
@@ -205,7 +206,7 @@ func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec
 	key := k.cfg.Keys.Quorum()
 	_, err = k.cfg.Store.Commit(ctx, dcs.Txn{
 		If:   []dcs.Guard{lease.Guard(), before.Guard(key)},
-		Then: []dcs.Op{{Key: key, Value: record.Encode(before.Value.Next(rand.Text(), config))}},
+		Then: []dcs.Op{{Key: key, Value: stored.Encode(before.Value.Next(rand.Text(), config))}},
 	})
 	if err != nil {
 		return fmt.Errorf("could not record the primary %s: %w", k.cfg.Self, err)
@@ -214,7 +215,7 @@ func (k *Keeper) write(ctx context.Context, lease *lock.Lease, before record.Rec
 }
 
 // recorded reads the quorum record.
-func (k *Keeper) recorded(ctx context.Context) (rec record.Rec[record.Quorum], err error) {
+func (k *Keeper) recorded(ctx context.Context) (rec record.Rec[stored.Quorum], err error) {
 	kv, err := k.cfg.Store.Get(ctx, k.cfg.Keys.Quorum())
 	if errors.Is(err, dcs.ErrNotFound) {
 		return rec, ha.ErrNoQuorumRecord
@@ -222,7 +223,7 @@ func (k *Keeper) recorded(ctx context.Context) (rec record.Rec[record.Quorum], e
 	if err != nil {
 		return rec, err
 	}
-	rec.Value, err = record.Decode[record.Quorum](kv.Key, kv.Value)
+	rec.Value, err = stored.Decode[stored.Quorum](kv.Key, kv.Value)
 	rec.Revision = kv.Revision
 	return rec, err
 }

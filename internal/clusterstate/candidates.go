@@ -3,14 +3,14 @@ package clusterstate
 import (
 	"strings"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/switchover"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // Candidates returns the quorum members as possible switchover targets, with their replication
 // state as seen by the primary.
-func Candidates(now record.Cluster, primary pg.Status) []switchover.Candidate {
+func Candidates(now stored.Cluster, primary pg.Status) []switchover.Candidate {
 	var all []switchover.Candidate
 	for _, m := range now.Quorum.Value.Members {
 		c := switchover.Candidate{Member: m, Unknown: true}

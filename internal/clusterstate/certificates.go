@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // removalGrace is the time after a removal at which the agents revoke the node's certificates. pghad
@@ -15,7 +16,7 @@ import (
 const removalGrace = 10 * time.Minute
 
 // CertificateOf returns the certificate that a running node has published, or nil.
-func CertificateOf(m record.Member) *record.NodeCertificate {
+func CertificateOf(m stored.Member) *record.NodeCertificate {
 	if m.Config == nil {
 		return nil
 	}
@@ -23,7 +24,7 @@ func CertificateOf(m record.Member) *record.NodeCertificate {
 }
 
 // CertificateUsers returns the running nodes that use a certificate that was issued to a node.
-func CertificateUsers(now record.Cluster, node string) (users []string) {
+func CertificateUsers(now stored.Cluster, node string) (users []string) {
 	for _, h := range now.Members {
 		if c := CertificateOf(h.Value); c != nil && c.Node == node {
 			users = append(users, h.Name)
@@ -34,7 +35,7 @@ func CertificateUsers(now record.Cluster, node string) (users []string) {
 
 // Revocations returns the known revocations, those in the store, and those that are due at the given
 // time. A certificate is due when its node was removed, or once its successor is in use.
-func Revocations(now record.Cluster, known certs.Revocations, at time.Time) certs.Revocations {
+func Revocations(now stored.Cluster, known certs.Revocations, at time.Time) certs.Revocations {
 	due := map[string]time.Time{}
 	for _, node := range now.Removed() {
 		if removed, ok := now.RemovedAt[node]; ok && at.Sub(removed) >= removalGrace {
@@ -58,7 +59,7 @@ func Revocations(now record.Cluster, known certs.Revocations, at time.Time) cert
 
 // CAHosts returns the nodes that are known to have the CA key, sorted. A node that is down counts as
 // it did when it last ran.
-func CAHosts(now record.Cluster) (hosts []string) {
+func CAHosts(now stored.Cluster) (hosts []string) {
 	for _, node := range now.Certificates.Value.CAHosts {
 		if m, _ := now.Member(node); CertificateOf(m) == nil {
 			hosts = append(hosts, node)

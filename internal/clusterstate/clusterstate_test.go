@@ -9,11 +9,12 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
-func host(name string, info record.Member) record.Host {
-	return record.Host{Name: name, Rec: record.Rec[record.Member]{Value: info}}
+func host(name string, info stored.Member) stored.Host {
+	return stored.Host{Name: name, Rec: record.Rec[stored.Member]{Value: info}}
 }
 
 // TestNodesAheadOfStore verifies that a node's cached records are compared with the store. A node
@@ -21,25 +22,25 @@ func host(name string, info record.Member) record.Host {
 // alone is not enough.
 func TestNodesAheadOfStore(t *testing.T) {
 	t.Parallel()
-	recorded := record.Quorum{Version: 5, Nonce: "q"}
-	same := record.Remembered{SystemID: "1", Term: 7, TermNonce: "t", Quorum: recorded}
+	recorded := stored.Quorum{Version: 5, Nonce: "q"}
+	same := stored.Remembered{SystemID: "1", Term: 7, TermNonce: "t", Quorum: recorded}
 	for name, c := range map[string]struct {
-		change func(*record.Remembered)
+		change func(*stored.Remembered)
 		ahead  bool
 	}{
-		"same records":               {func(*record.Remembered) {}, false},
-		"older records":              {func(r *record.Remembered) { r.Term, r.Quorum.Version = 6, 4 }, false},
-		"later election":             {func(r *record.Remembered) { r.Term = 8 }, true},
-		"same election, other nonce": {func(r *record.Remembered) { r.TermNonce = "u" }, true},
-		"later quorum version":       {func(r *record.Remembered) { r.Quorum.Version = 6 }, true},
-		"same version, other nonce":  {func(r *record.Remembered) { r.Quorum.Nonce = "r" }, true},
-		"other system identifier":    {func(r *record.Remembered) { r.SystemID, r.Term = "2", 8 }, false},
+		"same records":               {func(*stored.Remembered) {}, false},
+		"older records":              {func(r *stored.Remembered) { r.Term, r.Quorum.Version = 6, 4 }, false},
+		"later election":             {func(r *stored.Remembered) { r.Term = 8 }, true},
+		"same election, other nonce": {func(r *stored.Remembered) { r.TermNonce = "u" }, true},
+		"later quorum version":       {func(r *stored.Remembered) { r.Quorum.Version = 6 }, true},
+		"same version, other nonce":  {func(r *stored.Remembered) { r.Quorum.Nonce = "r" }, true},
+		"other system identifier":    {func(r *stored.Remembered) { r.SystemID, r.Term = "2", 8 }, false},
 	} {
 		remembers := same
 		c.change(&remembers)
-		now := record.Cluster{Members: []record.Host{host("a", record.Member{Pledge: 9}), host("b", record.Member{Remembers: &remembers})}}
+		now := stored.Cluster{Members: []stored.Host{host("a", stored.Member{Pledge: 9}), host("b", stored.Member{Remembers: &remembers})}}
 		now.Initialize.Value, now.Quorum.Value = "1", recorded
-		now.Failover.Value = record.FailoverState{ID: 7, Nonce: "t"}
+		now.Failover.Value = stored.FailoverState{ID: 7, Nonce: "t"}
 		if c.ahead {
 			require.Equal(t, []string{"b"}, clusterstate.NodesAheadOfStore(now), name)
 			require.Contains(t, clusterstate.Stale(now), "b has seen newer records", name)
@@ -58,14 +59,14 @@ func TestReadingElection(t *testing.T) {
 	a, b := quorum.Member{Node: "a", Incarnation: "1"}, quorum.Member{Node: "b", Incarnation: "2"}
 	r := clusterstate.Reading{At: at.Add(time.Minute), MaxLag: 5}
 	r.Quorum.Value.Config = quorum.Config{Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{b}, K: 1}
-	r.Failover.Value = record.FailoverState{
-		ID: 3, Nonce: "n", Phase: record.PhaseFencing, Electorate: []quorum.Member{a, b}, Opened: at.Format(time.RFC3339), Deadline: record.Duration(time.Second),
+	r.Failover.Value = stored.FailoverState{
+		ID: 3, Nonce: "n", Phase: stored.PhaseFencing, Electorate: []quorum.Member{a, b}, Opened: at.Format(time.RFC3339), Deadline: record.Duration(time.Second),
 	}
-	r.History.Value = record.History{
+	r.History.Value = stored.History{
 		{ID: 1, Primary: "a", Timeline: 1},
 		{ID: 2, Primary: "b", Timeline: 2, Parent: 1}, // never promoted
 	}
-	r.Votes = []record.HeldVote{{ID: 3, Nonce: "n", Member: b, HasPosition: true, MayWin: true}, {ID: 3, Nonce: "m", Member: a}}
+	r.Votes = []stored.HeldVote{{ID: 3, Nonce: "n", Member: b, HasPosition: true, MayWin: true}, {ID: 3, Nonce: "m", Member: a}}
 	view := r.Election()
 	require.Equal(t, time.Minute, view.Overdue)
 	require.Equal(t, time.Second, view.Deadline)
@@ -75,16 +76,16 @@ func TestReadingElection(t *testing.T) {
 }
 
 // clusterWithLeader returns a cluster whose leader, a, reports that all other nodes are streaming.
-func clusterWithLeader(k int, others ...record.Host) record.Cluster {
-	now := record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}}
+func clusterWithLeader(k int, others ...stored.Host) stored.Cluster {
+	now := stored.Cluster{Leader: stored.Lock{Holder: "a", Created: 1}}
 	a := quorum.Member{Node: "a", Incarnation: "1"}
-	now.Members = append([]record.Host{host("a", record.Member{Role: "primary", State: "running", Timeline: 1, Incarnation: "1"})}, others...)
-	now.Failover.Value = record.FailoverState{ID: 7, Phase: record.PhaseTaken, Winner: a}
-	now.History.Value = record.History{{ID: 7, Primary: "a", Timeline: 1}}
-	now.Status.Value = record.Status{Term: 7, Leader: "a", Gate: "open", Flushed: 0x4000000, Nodes: map[string]record.NodeStatus{}}
-	now.Quorum.Value = record.Quorum{Version: 1, Mode: quorum.ModeQuorum, Primary: a, K: k}
+	now.Members = append([]stored.Host{host("a", stored.Member{Role: "primary", State: "running", Timeline: 1, Incarnation: "1"})}, others...)
+	now.Failover.Value = stored.FailoverState{ID: 7, Phase: stored.PhaseTaken, Winner: a}
+	now.History.Value = stored.History{{ID: 7, Primary: "a", Timeline: 1}}
+	now.Status.Value = stored.Status{Term: 7, Leader: "a", Gate: "open", Flushed: 0x4000000, Nodes: map[string]stored.NodeStatus{}}
+	now.Quorum.Value = stored.Quorum{Version: 1, Mode: quorum.ModeQuorum, Primary: a, K: k}
 	for _, h := range others {
-		now.Status.Value.Nodes[h.Name] = record.NodeStatus{Stream: "streaming"}
+		now.Status.Value.Nodes[h.Name] = stored.NodeStatus{Stream: "streaming"}
 		now.Quorum.Value.Members = append(now.Quorum.Value.Members, quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation})
 	}
 	return now
@@ -94,10 +95,10 @@ func clusterWithLeader(k int, others ...record.Host) record.Cluster {
 // only the leader's last report.
 func TestVerdictCode(t *testing.T) {
 	t.Parallel()
-	b := func(state string) record.Host { return host("b", record.Member{State: state, Incarnation: "2"}) }
-	c := func(state string) record.Host { return host("c", record.Member{State: state, Incarnation: "3"}) }
+	b := func(state string) stored.Host { return host("b", stored.Member{State: state, Incarnation: "2"}) }
+	c := func(state string) stored.Host { return host("c", stored.Member{State: state, Incarnation: "3"}) }
 	for name, tc := range map[string]struct {
-		now  record.Cluster
+		now  stored.Cluster
 		want string
 	}{
 		"both replicas streaming":                   {clusterWithLeader(1, b("streaming"), c("streaming")), clusterstate.Accepting},
@@ -114,7 +115,7 @@ func TestVerdictCode(t *testing.T) {
 	}
 	now := clusterWithLeader(1, b("running"), c("running"))
 	for host := range now.Status.Value.Nodes {
-		now.Status.Value.Nodes[host] = record.NodeStatus{Stream: "none"}
+		now.Status.Value.Nodes[host] = stored.NodeStatus{Stream: "none"}
 	}
 	require.Equal(t, clusterstate.Stalled, clusterstate.Reading{Cluster: now}.Judge().Code, "a leader that reports the disconnection is still running")
 	read := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
@@ -131,7 +132,7 @@ func TestVerdictCode(t *testing.T) {
 // unreachable. Its replicas are disconnected, but it keeps the leader lock.
 func TestVerdictDuringCrashRecovery(t *testing.T) {
 	t.Parallel()
-	now := clusterWithLeader(1, host("b", record.Member{State: "running", Incarnation: "2"}))
+	now := clusterWithLeader(1, host("b", stored.Member{State: "running", Incarnation: "2"}))
 	now.Members[0].Value.State, now.Members[0].Value.Why = "unknown", "replayed 219 of 539 MB"
 	now.Members[0].Value.Progress = &record.Progress{How: "recovery", Done: 219 << 20, Total: 539 << 20}
 	verdict := clusterstate.Reading{Cluster: now}.Judge()
@@ -144,8 +145,8 @@ func TestVerdictDuringCrashRecovery(t *testing.T) {
 // the leader is not shown as lagging by the entire WAL.
 func TestLagOfNewlyConnectedReplica(t *testing.T) {
 	t.Parallel()
-	now := clusterWithLeader(1, host("b", record.Member{State: "streaming", Incarnation: "2", Timeline: 1, Received: 0x3fffff0}))
-	now.Status.Value.Nodes["b"] = record.NodeStatus{Stream: "streaming", Lag: 0x4000000}
+	now := clusterWithLeader(1, host("b", stored.Member{State: "streaming", Incarnation: "2", Timeline: 1, Received: 0x3fffff0}))
+	now.Status.Value.Nodes["b"] = stored.NodeStatus{Stream: "streaming", Lag: 0x4000000}
 	now.Replics.Value.Senders = []pg.Walsender{{Name: "b.2", State: "streaming"}}
 	lag, known := clusterstate.Lag(now, "b")
 	require.True(t, known)
@@ -154,7 +155,7 @@ func TestLagOfNewlyConnectedReplica(t *testing.T) {
 	_, known = clusterstate.Lag(now, "b")
 	require.False(t, known)
 	now.Replics.Value.Senders[0].Flush = 0x3ffff00
-	now.Status.Value.Nodes["b"] = record.NodeStatus{Stream: "streaming", Lag: 0x100}
+	now.Status.Value.Nodes["b"] = stored.NodeStatus{Stream: "streaming", Lag: 0x100}
 	lag, _ = clusterstate.Lag(now, "b")
 	require.Equal(t, uint64(0x100), lag)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -14,32 +15,32 @@ import (
 // chosen the data of a node outside the quorum.
 func TestDescendsFromChosenData(t *testing.T) {
 	t.Parallel()
-	first := record.Term{ID: 1, Primary: "a", Timeline: 1, Cause: record.CauseCreated}
-	former := record.Remembered{History: record.History{first}}
+	first := stored.Term{ID: 1, Primary: "a", Timeline: 1, Cause: stored.CauseCreated}
+	former := stored.Remembered{History: stored.History{first}}
 	former.Committed.Term, former.Committed.Position = 1, pg.Position{Timeline: 1, LSN: 500}
-	choice := record.Term{
-		ID: 2, Primary: "b", Timeline: 1, Cause: record.CauseOperator, Loss: &record.Loss{}, Covers: pg.Position{Timeline: 1, LSN: 100},
+	choice := stored.Term{
+		ID: 2, Primary: "b", Timeline: 1, Cause: stored.CauseOperator, Loss: &record.Loss{}, Covers: pg.Position{Timeline: 1, LSN: 100},
 	}
-	elected := func(id uint64, node string, parent pg.Timeline, at pg.LSN) record.Term {
-		return record.Term{ID: id, Primary: node, Timeline: pg.Timeline(id) + 10, Parent: parent, Begins: at, Cause: record.CauseFailover}
+	elected := func(id uint64, node string, parent pg.Timeline, at pg.LSN) stored.Term {
+		return stored.Term{ID: id, Primary: node, Timeline: pg.Timeline(id) + 10, Parent: parent, Begins: at, Cause: stored.CauseFailover}
 	}
 	for _, tt := range []struct {
 		name  string
-		later record.History
+		later stored.History
 		want  bool
 	}{
 		{"not elected yet", nil, false},
-		{"elected with the commits", record.History{elected(3, "b", 1, 500)}, true},
-		{"elected without them", record.History{elected(3, "b", 1, 499)}, false},
-		{"elected on another timeline", record.History{elected(3, "b", 2, 900)}, false},
-		{"another node elected", record.History{elected(3, "c", 1, 900)}, false},
-		{"a later term lacks them", record.History{elected(3, "b", 1, 500), elected(4, "c", 1, 200)}, false},
+		{"elected with the commits", stored.History{elected(3, "b", 1, 500)}, true},
+		{"elected without them", stored.History{elected(3, "b", 1, 499)}, false},
+		{"elected on another timeline", stored.History{elected(3, "b", 2, 900)}, false},
+		{"another node elected", stored.History{elected(3, "c", 1, 900)}, false},
+		{"a later term lacks them", stored.History{elected(3, "b", 1, 500), elected(4, "c", 1, 200)}, false},
 	} {
-		later := record.Remembered{History: append(record.History{first, choice}, tt.later...)}
+		later := stored.Remembered{History: append(stored.History{first, choice}, tt.later...)}
 		require.Equal(t, tt.want, clusterstate.Descends(later, former), tt.name)
 	}
 
 	// An election fixes its start position, so a later term of the same node proves nothing about it.
-	later := record.Remembered{History: record.History{first, elected(2, "b", 1, 200), elected(3, "b", 1, 500)}}
+	later := stored.Remembered{History: stored.History{first, elected(2, "b", 1, 200), elected(3, "b", 1, 500)}}
 	require.False(t, clusterstate.Descends(later, former))
 }

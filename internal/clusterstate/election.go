@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -17,7 +18,7 @@ const DefaultMaxLag = 1 << 20
 // Election returns the current or most recent election according to the records. Fields that the
 // records do not contain are left zero for the caller to fill in: Self, Pledge, ManagerIsMe,
 // Promised, Overdue, TTL, MaxLag, and the delays before a new election (Held, Pause).
-func Election(now record.Cluster) election.View {
+func Election(now stored.Cluster) election.View {
 	state := now.Failover.Value
 	view := election.View{
 		Recorded:      now.Quorum.Value.Config,
@@ -44,7 +45,7 @@ func Election(now record.Cluster) election.View {
 		view.Present = slices.DeleteFunc(slices.Clone(now.Alive), isPrimary)
 	}
 	if promoted := len(now.History.Value) - view.Failed; promoted > 0 {
-		view.Founding = now.History.Value[promoted-1].Cause == record.CausePromoted
+		view.Founding = now.History.Value[promoted-1].Cause == stored.CausePromoted
 	}
 	if view.Founding {
 		view.Required = requiredVoters(now)
@@ -75,13 +76,13 @@ func Election(now record.Cluster) election.View {
 
 // ManualFailover reports whether only an operator may replace the primary. It reads the
 // cluster-wide setting too, because the member records expire with their agents' sessions.
-func ManualFailover(now record.Cluster) bool {
+func ManualFailover(now stored.Cluster) bool {
 	return string(now.Config.Value.Values["failover"]) == `"manual"` ||
-		slices.ContainsFunc(now.Members, func(h record.Host) bool { return h.Value.ManualFailover })
+		slices.ContainsFunc(now.Members, func(h stored.Host) bool { return h.Value.ManualFailover })
 }
 
 // RequireOperator applies manual failover to the view of an election.
-func RequireOperator(view *election.View, state record.FailoverState) {
+func RequireOperator(view *election.View, state stored.FailoverState) {
 	if state.Open() && state.Requested {
 		view.Candidate = state.Candidate
 	} else {
@@ -91,7 +92,7 @@ func RequireOperator(view *election.View, state record.FailoverState) {
 
 // LeaderSuspected reports whether enough quorum members suspect a leader failure to allow a
 // failover before the leader's lease expires.
-func LeaderSuspected(now record.Cluster) bool {
+func LeaderSuspected(now stored.Cluster) bool {
 	if !now.Leader.Held() || !now.Quorum.Value.Deposable {
 		return false
 	}
@@ -99,7 +100,7 @@ func LeaderSuspected(now record.Cluster) bool {
 }
 
 // Votes returns the valid votes of the current or most recent election.
-func Votes(now record.Cluster) []election.Vote {
+func Votes(now stored.Cluster) []election.Vote {
 	var votes []election.Vote
 	failed := map[string]int{}
 	for _, term := range now.History.Value.Unpromoted() {
@@ -130,7 +131,7 @@ func Votes(now record.Cluster) []election.Vote {
 }
 
 // VoterLineage returns the recorded lineage of a voter's timeline.
-func VoterLineage(now record.Cluster, timeline pg.Timeline) pg.Lineage {
+func VoterLineage(now stored.Cluster, timeline pg.Timeline) pg.Lineage {
 	// A primary can fail before it records its switch point. The expected one is then as good,
 	// because a node whose timeline starts elsewhere does not vote (see History.Unrecorded).
 	history := slices.Clone(now.History.Value)
@@ -142,7 +143,7 @@ func VoterLineage(now record.Cluster, timeline pg.Timeline) pg.Lineage {
 
 // WithWinner returns the election record updated with the plan's winner and a report of how the
 // winner was chosen.
-func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
+func WithWinner(now stored.Cluster, plan election.Plan) stored.FailoverState {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value.Config
 	report := &record.Report{
@@ -154,7 +155,7 @@ func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
 			Member: b.Member, Position: b.Position, Priority: b.Priority, Verdict: string(b.Verdict),
 		})
 	}
-	state.Phase = record.PhaseWon
+	state.Phase = stored.PhaseWon
 	state.Winner = plan.Winner
 	state.Reason = plan.Why
 	state.Report = report
@@ -163,14 +164,14 @@ func WithWinner(now record.Cluster, plan election.Plan) record.FailoverState {
 
 // Deposed reports whether an operator has deposed the recorded primary, and the election of its
 // successor is still in progress.
-func Deposed(now record.Cluster) bool {
+func Deposed(now stored.Cluster) bool {
 	state := now.Failover.Value
-	return state.Phase == record.PhaseFencing && state.Cause == string(election.CodeDeposed)
+	return state.Phase == stored.PhaseFencing && state.Cause == string(election.CodeDeposed)
 }
 
 // CanElectWithoutPrimary reports whether the recorded members with running servers have enough votes
 // for an election, and one of them may win it.
-func CanElectWithoutPrimary(now record.Cluster) bool {
+func CanElectWithoutPrimary(now stored.Cluster) bool {
 	voters := 0
 	eligible := false
 	for _, m := range now.Quorum.Value.Members {

@@ -7,14 +7,14 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
 // Unfit returns the reason why the published evidence shows that a node could not serve as the
 // primary, or "" if there is no such evidence. It does not need the leader's records. The result may
 // affect the health and the preference among candidates, but never membership, k or votes.
-func Unfit(now record.Cluster, node string) string {
+func Unfit(now stored.Cluster, node string) string {
 	info, _ := now.Member(node)
 	switch {
 	case info.NoSessions:
@@ -30,11 +30,11 @@ func Unfit(now record.Cluster, node string) string {
 // replicationProblem describes the failed connections between replicas that count against a node, or
 // returns "". A failure counts against its target, unless its source cannot connect to any of several
 // replicas.
-func replicationProblem(now record.Cluster, node string) string {
+func replicationProblem(now stored.Cluster, node string) string {
 	var sources []string
 	for _, h := range now.Members {
 		failed := h.Value.CannotFollow
-		isolated := len(failed) > 1 && !slices.ContainsFunc(now.Members, func(other record.Host) bool {
+		isolated := len(failed) > 1 && !slices.ContainsFunc(now.Members, func(other stored.Host) bool {
 			return other.Name != h.Name && other.Name != now.Quorum.Value.Primary.Node && !slices.Contains(failed, other.Name)
 		})
 		switch {
@@ -69,7 +69,7 @@ func (r Reading) lackOfEvidence(node, leader string) string {
 
 // checkLeaderFitness warns about the leader's own findings. A cluster is degraded if only its replicas
 // can open a database, because no automatic failover would bring that database back.
-func (r Reading) checkLeaderFitness(h *Health, leader string, available map[string]record.Member) {
+func (r Reading) checkLeaderFitness(h *Health, leader string, available map[string]stored.Member) {
 	info, _ := r.Member(leader)
 	if info.Fitness == nil {
 		return
@@ -97,7 +97,7 @@ func (r Reading) checkLeaderFitness(h *Health, leader string, available map[stri
 
 // compareParameters warns about the replicas whose PostgreSQL configuration files differ from the
 // leader's, unless they cannot be promoted.
-func (r Reading) compareParameters(h *Health, leader string, available map[string]record.Member) {
+func (r Reading) compareParameters(h *Health, leader string, available map[string]stored.Member) {
 	info, _ := r.Member(leader)
 	if info.Fitness == nil || !info.Fitness.Recent || info.Fitness.ConfigProblem != "" {
 		return

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -32,12 +32,12 @@ type StoreMember struct {
 }
 
 // HasEmbeddedStore reports whether any node reports that it runs a member of the embedded etcd.
-func HasEmbeddedStore(now record.Cluster) bool {
-	return slices.ContainsFunc(now.Members, func(h record.Host) bool { return settingsOf(h.Value)[SettingEmbedded] == "true" })
+func HasEmbeddedStore(now stored.Cluster) bool {
+	return slices.ContainsFunc(now.Members, func(h stored.Host) bool { return settingsOf(h.Value)[SettingEmbedded] == "true" })
 }
 
 // settingsOf returns nil for a node whose version does not publish its settings.
-func settingsOf(m record.Member) map[string]string {
+func settingsOf(m stored.Member) map[string]string {
 	if m.Config == nil {
 		return nil
 	}
@@ -88,9 +88,9 @@ func (r Reading) Health() Health {
 
 // availableReplicas returns the replicas that are streaming and whose agents are running, and
 // those among them that a failover can rely on.
-func (r Reading) availableReplicas(h *Health, leader string) (streaming, available map[string]record.Member) {
-	streaming = map[string]record.Member{}
-	available = map[string]record.Member{}
+func (r Reading) availableReplicas(h *Health, leader string) (streaming, available map[string]stored.Member) {
+	streaming = map[string]stored.Member{}
+	available = map[string]stored.Member{}
 	report, _ := LeaderReport(r.Cluster)
 	for _, name := range Nodes(r.Cluster) {
 		info, present := r.Member(name)
@@ -142,7 +142,7 @@ func (r Reading) workingLeader() string {
 // replicationTolerance returns the number of nodes that can fail. In the worst case, the leader is
 // one of them, and the rest must then hold an election, provide a candidate, and provide a
 // synchronous standby for that candidate.
-func (r Reading) replicationTolerance(h *Health, leader string, available map[string]record.Member) int {
+func (r Reading) replicationTolerance(h *Health, leader string, available map[string]stored.Member) int {
 	recorded := r.Quorum.Value.Config
 	synchronous := recorded.Mode != quorum.ModeAsync && !r.Follows()
 	var voters, standbys, candidates int
@@ -238,7 +238,7 @@ func (r Reading) compareSettings(h *Health) {
 		warnf(h, warn.StrictOff, "strict is off on %s, so a primary without standbys acknowledges commits that have no second copy; "+
 			"to turn it on, run pghad edit-config --set strict=true", strings.Join(relaxed, ", "))
 	}
-	nodes := slices.DeleteFunc(slices.Clone(r.Members), func(h record.Host) bool { return settingsOf(h.Value) == nil })
+	nodes := slices.DeleteFunc(slices.Clone(r.Members), func(h stored.Host) bool { return settingsOf(h.Value) == nil })
 	keys := map[string]string{}
 	for _, node := range nodes {
 		maps.Copy(keys, settingsOf(node.Value))

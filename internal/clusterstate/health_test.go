@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -89,7 +90,7 @@ func TestHealth(t *testing.T) {
 		"two nodes without strict":  {"b", []change{setting("strict", "false", "false")}, 1, "strict_off"},
 		"strict off on one node":    {"b", []change{setting("strict", "false", "true")}, 0, "standbys strict_off config_differs"},
 		"preserved replica":         {"bc", []change{func(r *clusterstate.Reading) { r.Members[2].Value.Preserved = "why" }}, 0, "preserved standbys"},
-		"stray node":                {"bc", []change{func(r *clusterstate.Reading) { r.Strays = []record.Stray{{Node: "c"}} }}, 1, "stray"},
+		"stray node":                {"bc", []change{func(r *clusterstate.Reading) { r.Strays = []stored.Stray{{Node: "c"}} }}, 1, "stray"},
 		"failing archive":           {"bc", []change{func(r *clusterstate.Reading) { r.Members[0].Value.ArchiveProblem = "why" }}, 1, "archive"},
 		"approaching wraparound":    {"bc", []change{func(r *clusterstate.Reading) { r.Members[0].Value.Wraparound = "age" }}, 1, "wraparound"},
 		"at the wraparound limit":   {"bc", []change{refusing}, 0, "no_writes wraparound"},
@@ -103,7 +104,7 @@ func TestHealth(t *testing.T) {
 		"no candidate":               {"bc", []change{noFailover}, 0, "candidates"},
 		"archive command is missing": {"bc", []change{setting("postgres.archive.command", "1a", "1a", "")}, 1, "config_differs"},
 		"node of an old version":     {"bc", []change{setting("postgres.archive.command", "1a", "1a")}, 1, ""},
-		"no leader":                  {"bc", []change{func(r *clusterstate.Reading) { r.Leader = record.Lock{} }}, 0, "no_writes"},
+		"no leader":                  {"bc", []change{func(r *clusterstate.Reading) { r.Leader = stored.Lock{} }}, 0, "no_writes"},
 		"no majority": {"bc", []change{func(r *clusterstate.Reading) {
 			r.Store = &clusterstate.EmbeddedStore{Err: errors.New("no majority")}
 		}}, 0, "store_member_down"},
@@ -112,9 +113,9 @@ func TestHealth(t *testing.T) {
 			r.Members[2].Value.Incarnation = "new"
 		}}, 0, "standbys"},
 	} {
-		var replicas []record.Host
+		var replicas []stored.Host
 		for node := range strings.SplitSeq(c.replicas, "") {
-			replicas = append(replicas, host(node, record.Member{State: "streaming", Incarnation: "1"}))
+			replicas = append(replicas, host(node, stored.Member{State: "streaming", Incarnation: "1"}))
 		}
 		reading := clusterstate.Reading{Cluster: clusterWithLeader((len(replicas)+1)/2, replicas...)}
 		for _, change := range c.changes {

@@ -8,6 +8,7 @@ import (
 	"unicode"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -24,7 +25,7 @@ const (
 )
 
 // LogicalSlots assesses the logical slots that the leader has published. The result is not nil.
-func LogicalSlots(now record.Cluster) []LogicalSlot {
+func LogicalSlots(now stored.Cluster) []LogicalSlot {
 	report, current := LeaderReport(now)
 	slots := []LogicalSlot{}
 	for _, slot := range report.Logical.Slots {
@@ -42,7 +43,7 @@ func LogicalSlots(now record.Cluster) []LogicalSlot {
 	return slots
 }
 
-func slotRisk(now record.Cluster, primary pg.Logical, slot pg.LogicalSlot) (code, why, remedy string) {
+func slotRisk(now stored.Cluster, primary pg.Logical, slot pg.LogicalSlot) (code, why, remedy string) {
 	recorded := now.Quorum.Value
 	var candidates, lacking []string
 	listed := 0

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -59,7 +59,7 @@ func TestLogicalReplication(t *testing.T) {
 		"a slot was lost":            {[]change{lost(time.Hour)}, "", "logical_slots_lost"},
 		"a slot was lost a week ago": {[]change{lost(7 * 24 * time.Hour)}, "", ""},
 	} {
-		replica := record.Member{State: "streaming", Incarnation: "1", SyncedSlots: []string{"cdc"}}
+		replica := stored.Member{State: "streaming", Incarnation: "1", SyncedSlots: []string{"cdc"}}
 		reading := clusterstate.Reading{Cluster: clusterWithLeader(1, host("b", replica), host("c", replica)), At: now}
 		reading.Status.Value.Logical = pg.Logical{
 			FailoverSlots: true, Slots: []pg.LogicalSlot{{Name: "cdc", Failover: true}}, StandbySlots: []string{pg.QuorumSlot},

@@ -3,7 +3,7 @@ package clusterstate
 import (
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -11,7 +11,7 @@ import (
 // upgrade or a reboot. The health counts it as lost already. Elections and the quorum do not.
 
 // StartProblem returns the startup check that a node reports as failed, or "".
-func StartProblem(info record.Member) string {
+func StartProblem(info stored.Member) string {
 	i := slices.Index(info.WarningCodes, string(warn.CannotStart))
 	if i < 0 || i >= len(info.Warnings) {
 		return ""
@@ -21,7 +21,7 @@ func StartProblem(info record.Member) string {
 
 // checkNextStart warns about the nodes that could not start again, and deducts those that the
 // replication depends on from the tolerated failures.
-func (r Reading) checkNextStart(h *Health, leader string, available map[string]record.Member) {
+func (r Reading) checkNextStart(h *Health, leader string, available map[string]stored.Member) {
 	for _, node := range r.Members {
 		info := node.Value
 		cannotStart := StartProblem(info) != ""

@@ -9,13 +9,13 @@ import (
 	"unicode"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // Nodes returns the sorted names of all nodes that appear in any record. A node that is down stays
 // in the list until an operator removes it.
-func Nodes(now record.Cluster) []string {
+func Nodes(now stored.Cluster) []string {
 	found := map[string]bool{}
 	for _, h := range now.Members {
 		found[h.Name] = true
@@ -44,46 +44,46 @@ func Nodes(now record.Cluster) []string {
 
 // recordOf returns the record that an incarnation has published. It returns false if the node has
 // no record, or is running with another incarnation.
-func recordOf(now record.Cluster, m quorum.Member) (record.Member, bool) {
+func recordOf(now stored.Cluster, m quorum.Member) (stored.Member, bool) {
 	info, present := now.Member(m.Node)
 	if !present || info.Incarnation != m.Incarnation {
-		return record.Member{}, false
+		return stored.Member{}, false
 	}
 	return info, true
 }
 
 // isRecorded reports whether an incarnation is the primary or a quorum member. Only those vote.
-func isRecorded(now record.Cluster, m quorum.Member) bool { return now.Quorum.Value.InD(m) }
+func isRecorded(now stored.Cluster, m quorum.Member) bool { return now.Quorum.Value.InD(m) }
 
 // isBelowMinRecoveryPoint reports whether a node's data is a copy that is not consistent yet.
-func isBelowMinRecoveryPoint(info record.Member) bool { return info.Floor != nil }
+func isBelowMinRecoveryPoint(info stored.Member) bool { return info.Floor != nil }
 
 // hasDataDirectory reports whether a node has PostgreSQL data, which a witness does not.
-func hasDataDirectory(info record.Member) bool { return info.Role != "uninitialized" && !info.Witness }
+func hasDataDirectory(info stored.Member) bool { return info.Role != "uninitialized" && !info.Witness }
 
 // suspectsPrimaryOf reports whether a node suspects that the primary of a term has failed.
-func suspectsPrimaryOf(info record.Member, term uint64) bool {
+func suspectsPrimaryOf(info stored.Member, term uint64) bool {
 	return term != 0 && info.Missing == term
 }
 
 // promisedTerm returns the highest term that a node has voted in or followed.
-func promisedTerm(info record.Member) uint64 { return info.Pledge }
+func promisedTerm(info stored.Member) uint64 { return info.Pledge }
 
 // publishedPosition returns the WAL position in a node's record.
-func publishedPosition(info record.Member) pg.Position {
+func publishedPosition(info stored.Member) pg.Position {
 	return pg.Position{Timeline: info.Timeline, LSN: pg.LSN(info.XlogLSN)}
 }
 
 // RemovalNeedsReplica reports whether a removed node stays in the quorum until another replica
 // streams. That is the case if the primary is the only running node, and strict does not let it
 // commit alone, or if only witnesses would remain as members.
-func RemovalNeedsReplica(now record.Cluster, node string) bool {
+func RemovalNeedsReplica(now stored.Cluster, node string) bool {
 	recorded := now.Quorum.Value.Config
 	if recorded.K <= 0 || !hasNode(recorded, node) {
 		return false
 	}
 	if recorded.HasWitness() && len(now.Members) > 1 && !IsWitness(now, node) {
-		replicaRuns := slices.ContainsFunc(now.Members, func(h record.Host) bool {
+		replicaRuns := slices.ContainsFunc(now.Members, func(h stored.Host) bool {
 			return h.Name != now.Leader.Holder && !h.Value.Witness
 		})
 		replicaRemains := slices.ContainsFunc(recorded.Members, func(m quorum.Member) bool {
@@ -106,7 +106,7 @@ type Absence struct {
 }
 
 // Absent returns the nodes whose agents are not publishing their status, sorted by name.
-func Absent(now record.Cluster) []Absence {
+func Absent(now stored.Cluster) []Absence {
 	var absent []Absence
 	for _, node := range Nodes(now) {
 		if a, ok := AbsenceOf(now, node); ok {
@@ -117,7 +117,7 @@ func Absent(now record.Cluster) []Absence {
 }
 
 // AbsenceOf returns the Absence of one node, or false if its agent is publishing its status.
-func AbsenceOf(now record.Cluster, node string) (Absence, bool) {
+func AbsenceOf(now stored.Cluster, node string) (Absence, bool) {
 	if _, present := now.Member(node); present {
 		return Absence{}, false
 	}
@@ -181,11 +181,11 @@ func isControl(r rune) bool { return unicode.IsControl(r) && r != '\n' && r != '
 // sentence returns text on one line, ending with a period.
 func sentence(text string) string { return strings.TrimRight(OneLine(text), ".") + "." }
 
-// Level is the value of record.Member.Level in this version.
+// Level is the value of stored.Member.Level in this version.
 const Level = 1
 
 // BelowLevel returns the running nodes that are below Level.
-func BelowLevel(now record.Cluster) (nodes []string) {
+func BelowLevel(now stored.Cluster) (nodes []string) {
 	for _, h := range now.Members {
 		if h.Value.Level < Level {
 			nodes = append(nodes, h.Name)
@@ -195,7 +195,7 @@ func BelowLevel(now record.Cluster) (nodes []string) {
 }
 
 // AllAtLevel reports whether every node is known to have reached Level, including those that are down.
-func AllAtLevel(now record.Cluster) bool {
+func AllAtLevel(now stored.Cluster) bool {
 	return now.Quorum.Exists() && !slices.ContainsFunc(Nodes(now), func(node string) bool {
 		if member, running := now.Member(node); running {
 			return member.Level < Level

@@ -8,16 +8,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestProbesCorrectTheVerdict verifies that probing the servers detects a failed primary, which
 // stays in the records until its lease expires.
 func TestProbesCorrectTheVerdict(t *testing.T) {
 	t.Parallel()
-	b := host("b", record.Member{State: "streaming", Incarnation: "2"})
-	c := host("c", record.Member{State: "streaming", Incarnation: "3"})
+	b := host("b", stored.Member{State: "streaming", Incarnation: "2"})
+	c := host("c", stored.Member{State: "streaming", Incarnation: "3"})
 	for name, tc := range map[string]struct {
 		by, down string // the probing node, and the nodes that do not respond
 		k        int

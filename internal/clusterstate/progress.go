@@ -5,10 +5,11 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // progressDetails describes the long operations that the nodes are performing.
-func progressDetails(now record.Cluster) (texts []string) {
+func progressDetails(now stored.Cluster) (texts []string) {
 	for _, h := range now.Members {
 		if p := h.Value.Progress; p != nil {
 			texts = append(texts, fmt.Sprintf("In progress on %s: %s.", h.Name, ProgressText(*p)))

@@ -6,14 +6,14 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // walCovered reports whether the last standby leader is a voter and is known to have all WAL that
 // the given node has. This is true if the node receives its WAL from the standby leader, or if the
 // standby leader has caught up with the primary of the source cluster.
-func walCovered(now record.Cluster, voters quorum.Config, node string) bool {
+func walCovered(now stored.Cluster, voters quorum.Config, node string) bool {
 	status := now.Status.Value
 	if node == status.Leader || node == now.StandbyLeader.Holder || !hasNode(voters, status.Leader) {
 		return false
@@ -31,7 +31,7 @@ func hasNode(voters quorum.Config, node string) bool {
 
 // MayHoldMore returns the nodes of a standby cluster that are not among the voters of its first
 // election and may hold WAL that no voter has. The last standby leader comes first.
-func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
+func MayHoldMore(now stored.Cluster, voters quorum.Config) []string {
 	status := now.Status.Value
 	others := slices.Collect(maps.Keys(status.Nodes))
 	for _, h := range now.Members {
@@ -48,7 +48,7 @@ func MayHoldMore(now record.Cluster, voters quorum.Config) []string {
 }
 
 // mayExceedVoters reports whether a node of a standby cluster may hold WAL that no voter has.
-func mayExceedVoters(now record.Cluster, voters quorum.Config, node string) bool {
+func mayExceedVoters(now stored.Cluster, voters quorum.Config, node string) bool {
 	info, _ := now.Member(node)
 	switch {
 	case hasNode(voters, node):
@@ -66,7 +66,7 @@ func mayExceedVoters(now record.Cluster, voters quorum.Config, node string) bool
 
 // LostPeak reports whether no voter is known to have the highest WAL position that a standby leader
 // has published.
-func LostPeak(now record.Cluster, voters quorum.Config) bool {
+func LostPeak(now stored.Cluster, voters quorum.Config) bool {
 	peak := now.Status.Value.Peak
 	return !slices.ContainsFunc(voters.D(), func(m quorum.Member) bool {
 		info, _ := now.Member(m.Node)
@@ -76,7 +76,7 @@ func LostPeak(now record.Cluster, voters quorum.Config) bool {
 
 // Outdated returns a voter that would win with the data that a demotion gave up, or "". That happens if
 // the source's timeline, which another voter has joined, has a lower ID.
-func Outdated(now record.Cluster, voters quorum.Config) string {
+func Outdated(now stored.Cluster, voters quorum.Config) string {
 	timeline := func(m quorum.Member) pg.Timeline {
 		info, _ := now.Member(m.Node)
 		return info.Timeline
@@ -101,7 +101,7 @@ func Outdated(now record.Cluster, voters quorum.Config) string {
 // cluster so that no WAL is lost. A standby cluster's WAL was never acknowledged by a quorum, so
 // counting votes is not sufficient. If an earlier winner has failed to promote, only that winner is
 // required, because it had the most WAL.
-func requiredVoters(now record.Cluster) []quorum.Member {
+func requiredVoters(now stored.Cluster) []quorum.Member {
 	recorded := now.Quorum.Value.Config
 	retry := len(now.History.Value.Unpromoted()) > 0
 	return slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool {

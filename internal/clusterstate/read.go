@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // List reads all keys of a cluster in a single store request. The caller sets the timeout.
@@ -19,11 +20,11 @@ func List(ctx context.Context, store dcs.Store, keys record.Keys) ([]dcs.KV, err
 }
 
 // Read reads and decodes the records of a cluster. Callers that read repeatedly should keep a
-// record.Reader and pass it the result of List instead.
-func Read(ctx context.Context, store dcs.Store, keys record.Keys) (record.Cluster, error) {
+// stored.Reader and pass it the result of List instead.
+func Read(ctx context.Context, store dcs.Store, keys record.Keys) (stored.Cluster, error) {
 	kvs, err := List(ctx, store, keys)
 	if err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
-	return record.Parse(keys, kvs), nil
+	return stored.Parse(keys, kvs), nil
 }

@@ -3,15 +3,15 @@ package clusterstate
 import (
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // Reading holds the records of a cluster as read by an outside observer, such as a CLI command. A
 // node measures durations from its own observations; a Reading uses the timestamps in the records.
 type Reading struct {
-	record.Cluster
+	stored.Cluster
 	At     time.Time // the current time on the reader's clock
 	MaxLag uint64    // the cluster's maximum_lag_on_failover
 	// Stale is the time at which the records were read. It is set only if the records are so old

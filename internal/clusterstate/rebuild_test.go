@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -23,13 +23,13 @@ func TestRebuildRequiresEnoughReports(t *testing.T) {
 		k, reports int
 		enough     bool
 	}{{1, 1, false}, {1, 2, true}, {2, 1, false}, {2, 2, false}, {2, 3, true}, {0, 2, false}, {0, 3, true}} {
-		kept := record.Remembered{
-			SystemID: "1", Term: 7, TermNonce: "t", History: record.History{{ID: 7, Primary: "a", Timeline: 1}},
-			Quorum: record.Quorum{Version: 5, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: d[0], Members: d[1:], K: c.k}},
+		kept := stored.Remembered{
+			SystemID: "1", Term: 7, TermNonce: "t", History: stored.History{{ID: 7, Primary: "a", Timeline: 1}},
+			Quorum: stored.Quorum{Version: 5, Nonce: "q", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: d[0], Members: d[1:], K: c.k}},
 		}
-		var now record.Cluster
+		var now stored.Cluster
 		for _, m := range d[:c.reports] {
-			now.Members = append(now.Members, host(m.Node, record.Member{Incarnation: m.Incarnation, Pledge: 7, Remembers: &kept}))
+			now.Members = append(now.Members, host(m.Node, stored.Member{Incarnation: m.Incarnation, Pledge: 7, Remembers: &kept}))
 		}
 		_, err := clusterstate.ProposeRebuild(now, nil)
 		if c.enough {
@@ -46,17 +46,17 @@ func TestRecordsOfACopyAreIgnored(t *testing.T) {
 	t.Parallel()
 	d := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
 	config := quorum.Config{Mode: quorum.ModeQuorum, Primary: d[0], Members: d[1:], K: 1}
-	shared := record.Term{ID: 7, Primary: "a", Timeline: 1}
-	staging := record.Remembered{
-		SystemID: "1", Term: 1008, TermNonce: "s", Quorum: record.Quorum{Version: 1005, Nonce: "s", Config: config},
-		History: record.History{shared, {ID: 1008, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 200}},
+	shared := stored.Term{ID: 7, Primary: "a", Timeline: 1}
+	staging := stored.Remembered{
+		SystemID: "1", Term: 1008, TermNonce: "s", Quorum: stored.Quorum{Version: 1005, Nonce: "s", Config: config},
+		History: stored.History{shared, {ID: 1008, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 200}},
 	}
-	production := func(committed pg.LSN) (now record.Cluster) {
-		now.Failover.Value.ID, now.History.Value = 7, record.History{shared}
-		now.Quorum.Value = record.Quorum{Version: 5, Nonce: "q", Config: config}
-		now.Status.Value.Committed = record.Committed{Term: 7, Position: pg.Position{Timeline: 1, LSN: committed}}
+	production := func(committed pg.LSN) (now stored.Cluster) {
+		now.Failover.Value.ID, now.History.Value = 7, stored.History{shared}
+		now.Quorum.Value = stored.Quorum{Version: 5, Nonce: "q", Config: config}
+		now.Status.Value.Committed = stored.Committed{Term: 7, Position: pg.Position{Timeline: 1, LSN: committed}}
 		for _, m := range d {
-			now.Members = append(now.Members, host(m.Node, record.Member{Incarnation: m.Incarnation, Pledge: 1008, Remembers: &staging}))
+			now.Members = append(now.Members, host(m.Node, stored.Member{Incarnation: m.Incarnation, Pledge: 1008, Remembers: &staging}))
 		}
 		return now
 	}

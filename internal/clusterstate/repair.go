@@ -6,8 +6,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -23,7 +23,7 @@ type LeaderState struct {
 }
 
 // DamagedRecords returns the names of the leader-owned records that were deleted, corrupted or rolled back.
-func (l LeaderState) DamagedRecords(now record.Cluster) []string {
+func (l LeaderState) DamagedRecords(now stored.Cluster) []string {
 	var names []string
 	for _, name := range []string{"status", "replics_info", "timeline", "current_promoting_host"} {
 		if slices.Contains(now.Spoilt, name) {
@@ -52,21 +52,21 @@ const repairVersionGap = 10
 
 // Repair returns a transaction that restores the named records to the values that the leader last
 // read.
-func (l LeaderState) Repair(now record.Cluster, names []string, nonce string) (dcs.Txn, error) {
-	var kept record.Remembered
+func (l LeaderState) Repair(now stored.Cluster, names []string, nonce string) (dcs.Txn, error) {
+	var kept stored.Remembered
 	if slices.Contains(names, "history") {
 		var err error
-		kept, err = record.Decode[record.Remembered]("remembered", []byte(l.Local.Remembered))
+		kept, err = stored.Decode[stored.Remembered]("remembered", []byte(l.Local.Remembered))
 		if _, ok := kept.History.Find(l.Term); err != nil || !ok {
 			return dcs.Txn{}, errors.New("could not repair the history record: this node has not read it during its term; restore the record's previous value")
 		}
 	}
 	keys := now.Keys
-	state := record.FailoverState{
-		Format: record.Format, ID: l.Term, Nonce: l.Nonce, Phase: record.PhaseTaken, Manager: l.Self.Node, Winner: l.Self,
+	state := stored.FailoverState{
+		Format: stored.Format, ID: l.Term, Nonce: l.Nonce, Phase: stored.PhaseTaken, Manager: l.Self.Node, Winner: l.Self,
 		Electorate: l.Quorum.D(), Reason: "record repaired by the leader",
 	}
-	recorded := record.Quorum{Version: l.Local.SeenQuorum + repairVersionGap}.Next(nonce, l.Quorum)
+	recorded := stored.Quorum{Version: l.Local.SeenQuorum + repairVersionGap}.Next(nonce, l.Quorum)
 	var txn dcs.Txn
 	for _, r := range []struct {
 		key   string
@@ -74,10 +74,10 @@ func (l LeaderState) Repair(now record.Cluster, names []string, nonce string) (d
 		value []byte
 	}{
 		{keys.Initialize(), now.Initialize.Guard, []byte(l.Local.SystemID)},
-		{keys.Quorum(), now.Quorum.Guard, record.Encode(recorded)},
-		{keys.FailoverState(), now.Failover.Guard, record.Encode(state)},
-		{keys.History(), now.History.Guard, record.Encode(kept.History)},
-		{keys.CurrentPromotingHost(), now.Promoting.Guard, record.Encode(record.Promoting{Host: l.Self.Node, Term: l.Term})},
+		{keys.Quorum(), now.Quorum.Guard, stored.Encode(recorded)},
+		{keys.FailoverState(), now.Failover.Guard, stored.Encode(state)},
+		{keys.History(), now.History.Guard, stored.Encode(kept.History)},
+		{keys.CurrentPromotingHost(), now.Promoting.Guard, stored.Encode(stored.Promoting{Host: l.Self.Node, Term: l.Term})},
 		{keys.Timeline(), now.Timeline.Guard, []byte(l.Timeline.String())},
 		{keys.Status(), now.Status.Guard, nil}, // the leader soon republishes this record and the next
 		{keys.ReplicsInfo(), now.Replics.Guard, nil},

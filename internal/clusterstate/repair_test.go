@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestRepair verifies that the leader restores the contents of any record that another program
@@ -21,19 +22,19 @@ func TestRepair(t *testing.T) {
 	require.NoError(t, err)
 	a := quorum.Member{Node: "a", Incarnation: "1"}
 	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{{Node: "b", Incarnation: "1"}}, K: 1}
-	history := record.History{{ID: 1, Primary: "b", Timeline: 3}, {ID: 7, Primary: "a", Timeline: 4, Parent: 3, SwitchAt: 0x140}}
+	history := stored.History{{ID: 1, Primary: "b", Timeline: 3}, {ID: 7, Primary: "a", Timeline: 4, Parent: 3, SwitchAt: 0x140}}
 	before := map[string][]byte{
 		keys.Initialize():           []byte("7300"),
-		keys.Quorum():               record.Encode(record.Quorum{Format: record.Format, Version: 13, Nonce: "q", Config: recorded}),
-		keys.FailoverState():        record.Encode(record.FailoverState{Format: record.Format, ID: 7, Nonce: "e", Phase: record.PhaseTaken, Winner: a}),
-		keys.History():              record.Encode(history),
+		keys.Quorum():               stored.Encode(stored.Quorum{Format: stored.Format, Version: 13, Nonce: "q", Config: recorded}),
+		keys.FailoverState():        stored.Encode(stored.FailoverState{Format: stored.Format, ID: 7, Nonce: "e", Phase: stored.PhaseTaken, Winner: a}),
+		keys.History():              stored.Encode(history),
 		keys.Timeline():             []byte("4"),
-		keys.CurrentPromotingHost(): record.Encode(record.Promoting{Host: "a", Term: 7}),
+		keys.CurrentPromotingHost(): stored.Encode(stored.Promoting{Host: "a", Term: 7}),
 	}
 	leader := clusterstate.LeaderState{
 		Self: a, Term: 7, Nonce: "e", Timeline: 4, Quorum: recorded, Local: localstate.LocalState{
 			SystemID: "7300", Incarnation: "1", SeenTerm: 7, SeenTermNonce: "e", SeenQuorum: 13, SeenQuorumNonce: "q",
-			Remembered: string(record.Encode(record.Remembered{SystemID: "7300", Term: 7, History: history})),
+			Remembered: string(stored.Encode(stored.Remembered{SystemID: "7300", Term: 7, History: history})),
 		},
 	}
 	for name, damage := range map[string]func(key string) dcs.Op{
@@ -44,7 +45,7 @@ func TestRepair(t *testing.T) {
 			t.Run(name+" "+key[len(keys.Prefix()):], func(t *testing.T) {
 				t.Parallel()
 				store := memory.New(memory.Config{}).Client("a")
-				commit := func(txn dcs.Txn) record.Cluster {
+				commit := func(txn dcs.Txn) stored.Cluster {
 					t.Helper()
 					_, err := store.Commit(t.Context(), txn)
 					require.NoError(t, err)
@@ -86,6 +87,6 @@ func TestRepair(t *testing.T) {
 // term does not invent one.
 func TestRepairWithoutCachedHistory(t *testing.T) {
 	t.Parallel()
-	_, err := clusterstate.LeaderState{Term: 7}.Repair(record.Cluster{}, []string{"history"}, "new")
+	_, err := clusterstate.LeaderState{Term: 7}.Repair(stored.Cluster{}, []string{"history"}, "new")
 	require.ErrorContains(t, err, "could not repair the history record")
 }

@@ -5,10 +5,11 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // DescribePending describes a data replacement that has not taken effect yet.
-func DescribePending(p record.PendingReplacement) string {
+func DescribePending(p stored.PendingReplacement) string {
 	if p.Step != "" {
 		return fmt.Sprintf("%s (pending on %s since %s; last step: %s); it is void if another node becomes the primary first", p.What, p.Node, p.At, strings.TrimSpace(p.Step))
 	}
@@ -18,7 +19,7 @@ func DescribePending(p record.PendingReplacement) string {
 
 // FinishCommand returns "upgrade" or "restore", whichever the operator must run with --finish after
 // a data replacement.
-func FinishCommand(g record.Generation) string {
+func FinishCommand(g stored.Generation) string {
 	undidRestore := g.Cause == record.GenerationUndone && g.Previous != nil && g.Previous.Major <= g.Major
 	if g.Cause == record.GenerationRestored || undidRestore {
 		return "restore"
@@ -51,7 +52,7 @@ func VoidRemedy(v record.VoidReplacement) string {
 }
 
 // replacementDetails returns the sentences about a pending and a void data replacement.
-func replacementDetails(g record.Generation) (texts []string) {
+func replacementDetails(g stored.Generation) (texts []string) {
 	if g.Pending != nil {
 		texts = append(texts, "Data replacement: "+DescribePending(*g.Pending)+".")
 	}

@@ -3,13 +3,13 @@ package clusterstate
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // NodesAheadOfStore returns the sorted names of the nodes that have seen newer records than the
 // store contains. This happens if the store was emptied, restored from a backup, or replaced. The
 // nodes ignore such a store.
-func NodesAheadOfStore(now record.Cluster) []string {
+func NodesAheadOfStore(now stored.Cluster) []string {
 	var nodes []string
 	for _, h := range now.Members {
 		// A node whose records do not account for the store's committed position comes from another
@@ -23,7 +23,7 @@ func NodesAheadOfStore(now record.Cluster) []string {
 
 // isAhead reports whether a node's cached records have higher numbers than the store. A node still
 // publishes them for a short time after a rebuild.
-func isAhead(r record.Remembered, now record.Cluster) bool {
+func isAhead(r stored.Remembered, now stored.Cluster) bool {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	system := now.Initialize.Value
@@ -45,7 +45,7 @@ func isAhead(r record.Remembered, now record.Cluster) bool {
 
 // Stale returns a message that explains why the nodes ignore the store, or "" if they do not. See
 // NodesAheadOfStore.
-func Stale(now record.Cluster) string {
+func Stale(now stored.Cluster) string {
 	nodes := NodesAheadOfStore(now)
 	if len(nodes) == 0 {
 		return ""

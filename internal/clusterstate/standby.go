@@ -3,15 +3,15 @@ package clusterstate
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/view"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // StandbyCluster is the Verdict code of a standby cluster.
 const StandbyCluster = view.Standby
 
 // StandbyClusterVerdict returns the verdict for a standby cluster, which is read-only by design.
-func StandbyClusterVerdict(now record.Cluster) Verdict {
+func StandbyClusterVerdict(now stored.Cluster) Verdict {
 	v := Verdict{Code: StandbyCluster, Details: []string{}}
 	leader := now.StandbyLeader.Holder
 	source := now.Status.Value.Source

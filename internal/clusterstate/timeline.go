@@ -3,7 +3,7 @@ package clusterstate
 import (
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -13,10 +13,10 @@ import (
 const TimelineGap = 16
 
 // UsedTimeline returns the highest timeline ID that a server of the cluster may have used.
-func UsedTimeline(now record.Cluster) pg.Timeline {
+func UsedTimeline(now stored.Cluster) pg.Timeline {
 	used := now.History.Value.Newest()
 	// The store was restarted from a surviving member, which may have missed the elections of the lost nodes.
-	mayLackTerms := slices.ContainsFunc(now.Repairs, func(r record.Repair) bool {
+	mayLackTerms := slices.ContainsFunc(now.Repairs, func(r stored.Repair) bool {
 		return r.Revision > now.History.Revision && len(r.Lost) > 0
 	})
 	if mayLackTerms {

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -17,7 +17,7 @@ type NodePosition struct {
 // Unrecorded returns the running nodes that have complete data but cannot vote because their
 // incarnation is not in the quorum record, for example after a node lost its local state or its
 // disk was rolled back. The node with the highest WAL position comes first.
-func Unrecorded(now record.Cluster) []NodePosition {
+func Unrecorded(now stored.Cluster) []NodePosition {
 	var found []NodePosition
 	for _, h := range now.Members {
 		info := h.Value
@@ -35,7 +35,7 @@ func Unrecorded(now record.Cluster) []NodePosition {
 // NoRecordedDataLeft reports whether all recorded copies of the data are gone, that is, whether every
 // recorded node is running with a different incarnation. Only an operator can decide an election
 // then.
-func NoRecordedDataLeft(now record.Cluster) bool {
+func NoRecordedDataLeft(now stored.Cluster) bool {
 	view := Election(now)
 	left := func(m quorum.Member) bool { return !m.IsWitness() && !slices.Contains(view.Gone, m) }
 	return view.Recorded.Primary != (quorum.Member{}) && !slices.ContainsFunc(view.Recorded.D(), left)
@@ -43,13 +43,13 @@ func NoRecordedDataLeft(now record.Cluster) bool {
 
 // NonVoters returns the running nodes that have a data directory but no vote with a position in the
 // open election, with their published positions. The node with the highest position comes first.
-func NonVoters(now record.Cluster) []NodePosition {
+func NonVoters(now stored.Cluster) []NodePosition {
 	var found []NodePosition
 	votes := now.ValidVotes()
 	for _, h := range now.Members {
 		info := h.Value
 		m := quorum.Member{Node: h.Name, Incarnation: h.Value.Incarnation}
-		voted := slices.ContainsFunc(votes, func(v record.Vote) bool { return v.Member == m && v.HasPosition })
+		voted := slices.ContainsFunc(votes, func(v stored.Vote) bool { return v.Member == m && v.HasPosition })
 		if info.Incarnation != "" && hasDataDirectory(info) && !voted {
 			found = append(found, NodePosition{Member: m, Position: publishedPosition(info)})
 		}
@@ -60,7 +60,7 @@ func NonVoters(now record.Cluster) []NodePosition {
 
 // ChosenByOperator returns the node whose data an operator has chosen to replace all other copies,
 // until that node has become the leader. Otherwise it returns zero.
-func ChosenByOperator(now record.Cluster) quorum.Member {
+func ChosenByOperator(now stored.Cluster) quorum.Member {
 	history := now.History.Value
 	recorded := now.Quorum.Value
 	if len(history) == 0 || len(recorded.Members) > 0 {

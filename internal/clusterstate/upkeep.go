@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -35,12 +35,12 @@ func (r Reading) checkWraparound(h *Health) {
 
 // replicasReplay reports whether no node has stopped replaying WAL.
 func (r Reading) replicasReplay() bool {
-	return !slices.ContainsFunc(r.Members, func(h record.Host) bool { return h.Value.ReplayStopped != "" })
+	return !slices.ContainsFunc(r.Members, func(h stored.Host) bool { return h.Value.ReplayStopped != "" })
 }
 
 // checkReplay warns about the nodes that have stopped replaying, and about the available replicas
 // whose unreplayed WAL an election would wait for.
-func (r Reading) checkReplay(h *Health, available map[string]record.Member) {
+func (r Reading) checkReplay(h *Health, available map[string]stored.Member) {
 	for _, name := range Nodes(r.Cluster) {
 		if info, _ := r.Member(name); info.ReplayStopped != "" {
 			warnf(h, warn.ReplayLag, "node %s has stopped replaying WAL: %s", name, info.ReplayStopped)

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/decide/switchover"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 //nolint:revive // Package view documents these types.
@@ -103,7 +104,7 @@ func (r Reading) withoutStore() Verdict {
 }
 
 // withLeader returns the verdict for a cluster that has a leader.
-func (r Reading) withLeader(term record.Term) Verdict {
+func (r Reading) withLeader(term stored.Term) Verdict {
 	primaryText := fmt.Sprintf("primary %s (timeline %s)", term.Primary, term.Timeline)
 	recorded := r.Quorum.Value
 	asked := r.Switchover.Value
@@ -284,9 +285,9 @@ func (r Reading) withoutLeader(reason error) Verdict {
 		}
 	case r.Leader.Held():
 		return Verdict{Code: Disagree, Text: "Write status unknown: the records in the store are inconsistent.", Details: []string{sentence(reason.Error())}}
-	case state.Phase == record.PhaseWon:
+	case state.Phase == stored.PhaseWon:
 		return r.awaitingWinner()
-	case state.Phase == record.PhaseFencing:
+	case state.Phase == stored.PhaseFencing:
 		return r.awaitingVotes()
 	}
 	return r.awaitingElection()
@@ -308,7 +309,7 @@ func (r Reading) restored() Verdict {
 
 // PrimaryAheadOfStore returns the node that reports that it is the primary although it has seen
 // newer records than the store contains, or "" if there is no such node.
-func PrimaryAheadOfStore(now record.Cluster) string {
+func PrimaryAheadOfStore(now stored.Cluster) string {
 	for _, name := range NodesAheadOfStore(now) {
 		if info, _ := now.Member(name); info.Role == rolePrimary {
 			return name
@@ -401,21 +402,21 @@ func (r Reading) noVotersHint() []string {
 // Outcome describes the result of the votes cast so far, or returns "" if no election is collecting
 // votes.
 func (r Reading) Outcome() string {
-	if r.Failover.Value.Phase != record.PhaseFencing || r.Quorum.Value.Version == 0 {
+	if r.Failover.Value.Phase != stored.PhaseFencing || r.Quorum.Value.Version == 0 {
 		return ""
 	}
 	return election.Choose(r.Election()).Why
 }
 
 // MissingVotes returns the eligible voters that have not voted in the election in progress.
-func MissingVotes(now record.Cluster) []quorum.Member {
+func MissingVotes(now stored.Cluster) []quorum.Member {
 	state := now.Failover.Value
 	if !state.Open() || state.Handover != nil {
 		return nil
 	}
 	votes := now.ValidVotes()
 	return slices.DeleteFunc(slices.Clone(state.Electorate), func(m quorum.Member) bool {
-		return slices.ContainsFunc(votes, func(v record.Vote) bool { return v.Member == m })
+		return slices.ContainsFunc(votes, func(v stored.Vote) bool { return v.Member == m })
 	})
 }
 
@@ -533,7 +534,7 @@ func (r Reading) extraDetails(v Verdict, hasLeader bool) (texts []string) {
 // promisedLaterTerm returns the nodes whose promised term (the highest term that they have
 // committed to) is higher than the term in the store. It omits a primary that is stopping for a
 // switchover, because a higher term is normal in that case.
-func promisedLaterTerm(now record.Cluster) []string {
+func promisedLaterTerm(now stored.Cluster) []string {
 	var nodes []string
 	for _, h := range now.Members {
 		handsOver := now.SwitchoverState.Value == record.SwitchoverStopping && h.Name == now.Switchover.Value.Hostname
@@ -545,7 +546,7 @@ func promisedLaterTerm(now record.Cluster) []string {
 }
 
 // describeSwitchover describes a pending or running switchover.
-func describeSwitchover(phase record.SwitchoverPhase, s record.Switchover, accepting bool) string {
+func describeSwitchover(phase record.SwitchoverPhase, s stored.Switchover, accepting bool) string {
 	to := cmp.Or(cmp.Or(s.Target.Node, s.Destination), "the best candidate")
 	from := SwitchoverFrom(s.Hostname, !s.Due.IsZero())
 	var text string
@@ -578,7 +579,7 @@ func SwitchoverFrom(host string, due bool) string {
 }
 
 // SwitchoverTolerance returns how long after its scheduled time a switchover may still start.
-func SwitchoverTolerance(s record.Switchover) time.Duration {
+func SwitchoverTolerance(s stored.Switchover) time.Duration {
 	return cmp.Or(time.Duration(s.Tolerance), switchover.DefaultTolerance)
 }
 
@@ -612,7 +613,7 @@ func formerStandbys(c quorum.Config) string {
 
 // ShortNames returns a Replacer that removes the incarnation suffix from the member names in a
 // message. It keeps the suffix if a node is known under more than one incarnation.
-func ShortNames(now record.Cluster) *strings.Replacer {
+func ShortNames(now stored.Cluster) *strings.Replacer {
 	recorded := now.Quorum.Value.D()
 	var pairs []string
 	for _, m := range recorded {

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/zones"
 )
 
@@ -17,7 +17,7 @@ type Voters struct {
 }
 
 // NewVoters returns the Voters for the given members.
-func NewVoters(now record.Cluster, members []string) Voters {
+func NewVoters(now stored.Cluster, members []string) Voters {
 	v := Voters{members: members, zoneOf: Zones(now)}
 	names := slices.Clone(members)
 	for _, h := range now.Members {

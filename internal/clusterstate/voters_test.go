@@ -7,14 +7,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // embeddedNodes returns running nodes whose zone is the first letter of their name.
-func embeddedNodes(names string) (now record.Cluster) {
+func embeddedNodes(names string) (now stored.Cluster) {
 	for name := range strings.FieldsSeq(names) {
-		h := record.Host{
+		h := stored.Host{
 			Name:  name,
-			Value: record.Member{Zone: name[:1], Witness: name == "x", Config: &record.ConfigState{Settings: map[string]string{SettingEmbedded: "true"}}},
+			Value: stored.Member{Zone: name[:1], Witness: name == "x", Config: &record.ConfigState{Settings: map[string]string{SettingEmbedded: "true"}}},
 		}
 		now.Members = append(now.Members, h)
 	}

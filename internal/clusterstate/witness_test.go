@@ -8,21 +8,21 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // withWitness returns a healthy cluster with the primary a, the given replicas and the witness w.
 // All nodes are at position 900, and the primary has seen the replicas at 500.
 func withWitness(replicas string) clusterstate.Reading {
-	var others []record.Host
+	var others []stored.Host
 	seen := map[string]pg.Position{}
 	for node := range strings.SplitSeq(replicas, "") {
-		others = append(others, host(node, record.Member{State: "streaming", Incarnation: "1"}))
+		others = append(others, host(node, stored.Member{State: "streaming", Incarnation: "1"}))
 		seen[node+".1"] = pg.Position{Timeline: 1, LSN: 500}
 	}
-	others = append(others, host("w", record.Member{State: "streaming", Incarnation: quorum.WitnessIncarnation("1"), Witness: true, NoFailover: true, OldestWAL: 100}))
+	others = append(others, host("w", stored.Member{State: "streaming", Incarnation: quorum.WitnessIncarnation("1"), Witness: true, NoFailover: true, OldestWAL: 100}))
 	r := clusterstate.Reading{Cluster: clusterWithLeader((len(others)+1)/2, others...)}
 	for i := range r.Members {
 		r.Members[i].Value.Timeline, r.Members[i].Value.XlogLSN, r.Members[i].Value.Replayed = 1, 900, 900
@@ -31,15 +31,15 @@ func withWitness(replicas string) clusterstate.Reading {
 	return r
 }
 
-func edit(node string, do func(*record.Member)) change {
+func edit(node string, do func(*stored.Member)) change {
 	return func(r *clusterstate.Reading) {
-		do(&r.Members[slices.IndexFunc(r.Members, func(h record.Host) bool { return h.Name == node })].Value)
+		do(&r.Members[slices.IndexFunc(r.Members, func(h stored.Host) bool { return h.Name == node })].Value)
 	}
 }
 
 func down(node string) change {
 	return func(r *clusterstate.Reading) {
-		r.Members = slices.DeleteFunc(r.Members, func(h record.Host) bool { return h.Name == node })
+		r.Members = slices.DeleteFunc(r.Members, func(h stored.Host) bool { return h.Name == node })
 	}
 }
 
@@ -56,24 +56,24 @@ func TestWitnessCopy(t *testing.T) {
 	t.Parallel()
 	const none, second, one = "", "second copy", "only one copy"
 	diverged := func(r *clusterstate.Reading) {
-		r.History.Value = record.History{{ID: 7, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 600}}
-		edit("a", func(m *record.Member) { m.Timeline = 2 })(r)
-		edit("b", func(m *record.Member) { m.State, m.XlogLSN, m.Replayed = "running", 700, 700 })(r)
+		r.History.Value = stored.History{{ID: 7, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 600}}
+		edit("a", func(m *stored.Member) { m.Timeline = 2 })(r)
+		edit("b", func(m *stored.Member) { m.State, m.XlogLSN, m.Replayed = "running", 700, 700 })(r)
 	}
 	beforeSwitchPoint := func(received uint64) change {
 		return func(r *clusterstate.Reading) {
 			diverged(r)
-			edit("b", func(m *record.Member) { m.XlogLSN, m.Replayed = received, 550 })(r)
+			edit("b", func(m *stored.Member) { m.XlogLSN, m.Replayed = received, 550 })(r)
 		}
 	}
 	failedOver := func(from string) change {
 		return func(r *clusterstate.Reading) {
-			r.History.Value = record.History{
+			r.History.Value = stored.History{
 				{ID: 5, Primary: from, Timeline: 1},
 				{ID: 6, Primary: "a", Timeline: 2, Parent: 1}, // this promotion did not finish
 				{ID: 7, Primary: "a", Timeline: 3, Parent: 1, SwitchAt: 800},
 			}
-			edit("a", func(m *record.Member) { m.Timeline = 3 })(r)
+			edit("a", func(m *stored.Member) { m.Timeline = 3 })(r)
 			down("b")(r)
 		}
 	}
@@ -83,14 +83,14 @@ func TestWitnessCopy(t *testing.T) {
 		risk    string
 	}{
 		"healthy":          {nil, 900, none},
-		"lagging replica":  {[]change{edit("b", func(m *record.Member) { m.XlogLSN = 600 })}, 600, none},
+		"lagging replica":  {[]change{edit("b", func(m *stored.Member) { m.XlogLSN = 600 })}, 600, none},
 		"replica down":     {[]change{down("b")}, 500, second},
 		"former primary":   {[]change{failedOver("b")}, 800, second},
 		"former replica":   {[]change{failedOver("c")}, 500, second},
-		"server stopped":   {[]change{edit("b", func(m *record.Member) { m.State, m.XlogLSN = "stopped", 0 })}, 500, second},
-		"incomplete clone": {[]change{edit("b", func(m *record.Member) { m.State, m.Floor = "running", &pg.Position{Timeline: 1, LSN: 950} })}, 500, second},
-		"witness is new":   {[]change{down("b"), edit("w", func(m *record.Member) { m.OldestWAL = 800 })}, 500, one},
-		"data replaced":    {[]change{edit("b", func(m *record.Member) { m.State, m.Incarnation, m.XlogLSN = "stopped", "2", 0 })}, 900, one},
+		"server stopped":   {[]change{edit("b", func(m *stored.Member) { m.State, m.XlogLSN = "stopped", 0 })}, 500, second},
+		"incomplete clone": {[]change{edit("b", func(m *stored.Member) { m.State, m.Floor = "running", &pg.Position{Timeline: 1, LSN: 950} })}, 500, second},
+		"witness is new":   {[]change{down("b"), edit("w", func(m *stored.Member) { m.OldestWAL = 800 })}, 500, one},
+		"data replaced":    {[]change{edit("b", func(m *stored.Member) { m.State, m.Incarnation, m.XlogLSN = "stopped", "2", 0 })}, 900, one},
 		"replica removed":  {[]change{down("b"), func(r *clusterstate.Reading) { r.Removals = []string{"b"} }}, 900, one},
 		"replica diverged": {[]change{diverged}, 900, one},
 		"older timeline":   {[]change{beforeSwitchPoint(580)}, 580, second},
@@ -115,7 +115,7 @@ func TestFullWitness(t *testing.T) {
 	t.Parallel()
 	r := withWitness("b")
 	down("b")(&r)
-	edit("w", func(m *record.Member) { m.State, m.NoRoom = "running", true })(&r)
+	edit("w", func(m *stored.Member) { m.State, m.NoRoom = "running", true })(&r)
 	r.Status.Value.Nodes = nil
 	warnings := warningsOf(r.Health())
 	require.Contains(t, warnings, "no_writes")
@@ -133,9 +133,9 @@ func TestSurvivesZone(t *testing.T) {
 		"two sites":            {"bcd", "xxyyz", []change{members("abcdw")}, ""},
 		"one site":             {"b", "xxz", nil, "zone x"},
 		"too many in a zone":   {"bc", "xxyz", nil, "zone x"},
-		"a node is down":       {"bcd", "xxyyz", []change{edit("c", func(m *record.Member) { m.State = "stopped" })}, "zone x"},
+		"a node is down":       {"bcd", "xxyyz", []change{edit("c", func(m *stored.Member) { m.State = "stopped" })}, "zone x"},
 		"store in one zone":    {"bcd", "xxyyz", []change{members("acd")}, "zone y"},
-		"no candidate outside": {"b", "xyz", []change{edit("b", func(m *record.Member) { m.NoFailover = true })}, "zone x"},
+		"no candidate outside": {"b", "xyz", []change{edit("b", func(m *stored.Member) { m.NoFailover = true })}, "zone x"},
 	} {
 		r := withWitness(c.replicas)
 		require.Nil(t, r.Health().SurvivesZone, name)

@@ -6,13 +6,13 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/internal/zones"
 )
 
 // Zones returns the zone of every node that has one, including the nodes that are down.
-func Zones(now record.Cluster) map[string]string {
+func Zones(now stored.Cluster) map[string]string {
 	zoneOf := map[string]string{}
 	for node, status := range now.Status.Value.Nodes {
 		if _, present := now.Member(node); !present && status.Zone != "" {
@@ -28,7 +28,7 @@ func Zones(now record.Cluster) map[string]string {
 }
 
 // Layout returns all nodes of the cluster with their zones.
-func Layout(now record.Cluster) (layout zones.Layout) {
+func Layout(now stored.Cluster) (layout zones.Layout) {
 	zoneOf := Zones(now)
 	for _, node := range Nodes(now) {
 		layout = append(layout, zones.Node{Name: node, Zone: zoneOf[node], Witness: IsWitness(now, node)})
@@ -39,7 +39,7 @@ func Layout(now record.Cluster) (layout zones.Layout) {
 // checkZones determines whether the cluster survives the loss of any one zone. It judges the
 // recorded quorum and the nodes that are available now, because a planned quorum protects no commit
 // yet.
-func (r Reading) checkZones(h *Health, available map[string]record.Member, hasLeader bool) {
+func (r Reading) checkZones(h *Health, available map[string]stored.Member, hasLeader bool) {
 	layout := Layout(r.Cluster)
 	if len(layout.Zones()) == 0 {
 		return
@@ -55,7 +55,7 @@ func (r Reading) checkZones(h *Health, available map[string]record.Member, hasLe
 	h.SurvivesZone = &survives
 }
 
-func (r Reading) zoneProblem(layout zones.Layout, available map[string]record.Member) string {
+func (r Reading) zoneProblem(layout zones.Layout, available map[string]stored.Member) string {
 	recorded := r.Quorum.Value.Config
 	zoneOf := Zones(r.Cluster)
 	if !r.Follows() && recorded.Mode != quorum.ModeQuorum {
@@ -77,7 +77,7 @@ func (r Reading) zoneProblem(layout zones.Layout, available map[string]record.Me
 }
 
 // lossOfZone explains why the cluster would stop without the given nodes, or returns "".
-func (r Reading) lossOfZone(lost []string, available map[string]record.Member) string {
+func (r Reading) lossOfZone(lost []string, available map[string]stored.Member) string {
 	recorded := r.Quorum.Value.Config
 	left := 0
 	candidate := false

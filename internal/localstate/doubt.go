@@ -5,6 +5,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -51,7 +52,7 @@ func (d *Doubts) Look(m *Memory, server pg.Status, disk pg.OnDisk, status dcs.Re
 // Dispel clears LocalState.Doubt once the standby has caught up with a position that the primary of
 // this term published after the data became doubtful. Any WAL that the disk had lost has then been
 // replaced.
-func (d *Doubts) Dispel(m *Memory, held pg.Position, term record.Term, status record.Rec[record.Status]) error {
+func (d *Doubts) Dispel(m *Memory, held pg.Position, term stored.Term, status record.Rec[stored.Status]) error {
 	if m.State().Doubt == "" {
 		return nil
 	}

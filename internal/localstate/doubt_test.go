@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -73,7 +74,7 @@ func TestDoubtEndsAfterCatchingUp(t *testing.T) {
 	why, err := doubts.Look(memory, pg.Status{Process: pg.ProcessStopped, Boot: "2"}, pg.OnDisk{State: "in production"}, 5)
 	require.NoError(t, err)
 	require.NotEmpty(t, why)
-	term := record.Term{ID: 3, Timeline: 2}
+	term := stored.Term{ID: 3, Timeline: 2}
 	for _, c := range []struct {
 		held     pg.LSN
 		revision dcs.Revision
@@ -85,7 +86,7 @@ func TestDoubtEndsAfterCatchingUp(t *testing.T) {
 		{199, 6, 3, true},
 		{200, 6, 3, false},
 	} {
-		status := record.Rec[record.Status]{Value: record.Status{Term: c.term, Flushed: 200}, Revision: c.revision}
+		status := record.Rec[stored.Status]{Value: stored.Status{Term: c.term, Flushed: 200}, Revision: c.revision}
 		require.NoError(t, doubts.Dispel(memory, pg.Position{Timeline: 2, LSN: c.held}, term, status))
 		require.Equal(t, c.doubt, memory.State().Doubt != "", "%+v", c)
 	}
@@ -101,8 +102,8 @@ func TestCrashedStandbyIsDoubtfulUntilItCatchesUp(t *testing.T) {
 		require.NoError(t, err)
 	}
 	catchUp := func(revision dcs.Revision) {
-		status := record.Rec[record.Status]{Value: record.Status{Term: 3, Flushed: 200}, Revision: revision}
-		require.NoError(t, doubts.Dispel(memory, pg.Position{Timeline: 2, LSN: 200}, record.Term{ID: 3, Timeline: 2}, status))
+		status := record.Rec[stored.Status]{Value: stored.Status{Term: 3, Flushed: 200}, Revision: revision}
+		require.NoError(t, doubts.Dispel(memory, pg.Position{Timeline: 2, LSN: 200}, stored.Term{ID: 3, Timeline: 2}, status))
 	}
 	look(pg.ProcessRunning, 5)
 	look(pg.ProcessStopped, 6)

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -50,7 +51,7 @@ type LocalState struct {
 	// spaces. They no longer apply to the node, even in a store that was restored from an old snapshot.
 	SeenRepairs string `json:"seen_repairs,omitempty"`
 
-	// Remembered is the JSON encoding of the record.Remembered that the node last read. The store
+	// Remembered is the JSON encoding of the stored.Remembered that the node last read. The store
 	// can be rebuilt from it; see admin.Operator.ProposeRecords.
 	Remembered string `json:"remembered,omitempty"`
 
@@ -130,7 +131,7 @@ type LocalState struct {
 
 // Committed is a committed position together with the fingerprint of the WAL record that ends there.
 type Committed struct {
-	Term uint64 `json:"term,omitempty"` // see record.Committed
+	Term uint64 `json:"term,omitempty"` // see stored.Committed
 	pg.Fingerprint
 
 	// Refuted means that an upstream was found to have other WAL on the same timeline. That finding
@@ -139,8 +140,8 @@ type Committed struct {
 }
 
 // Record returns the position in the form in which it is published.
-func (c Committed) Record() record.Committed {
-	return record.Committed{Term: c.Term, Position: c.Position}
+func (c Committed) Record() stored.Committed {
+	return stored.Committed{Term: c.Term, Position: c.Position}
 }
 
 // OfficeMark identifies one acquisition of the leader lock. No other acquisition has the same token
@@ -185,7 +186,7 @@ func (s LocalState) Member(name string) quorum.Member {
 // Begin starts a new incarnation and raises the promised term to the ID of the latest election in
 // the store, which is given by the newest argument. If the local data is on a timeline that the
 // cluster did not start, the strayed argument is that timeline; otherwise it is 0.
-func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest record.FailoverState) {
+func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest stored.FailoverState) {
 	s.Unproven = s.Unproven || s.Incarnation == "" // the data was found without a state
 	s.Incarnation = incarnation
 	s.Published = pg.Position{}
@@ -197,7 +198,7 @@ func (s *LocalState) Begin(incarnation string, strayed pg.Timeline, newest recor
 
 // Learn records the highest term and quorum version in the store. If text is not empty, it also
 // replaces Remembered.
-func (s *LocalState) Learn(name string, now record.Cluster, text string) {
+func (s *LocalState) Learn(name string, now stored.Cluster, text string) {
 	state := now.Failover.Value
 	recorded := now.Quorum.Value
 	if text != "" {
@@ -259,7 +260,7 @@ func (s LocalState) Bars(id uint64, nonce string) bool {
 
 // Misses reports whether a quorum record is older than one that the node has read, or has the same
 // version with another nonce.
-func (s LocalState) Misses(q record.Quorum) bool {
+func (s LocalState) Misses(q stored.Quorum) bool {
 	return q.Version < s.SeenQuorum || q.Version == s.SeenQuorum && q.Nonce != s.SeenQuorumNonce
 }
 

@@ -12,8 +12,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -58,8 +58,8 @@ type Archive struct {
 
 // Result describes the end of a failover.
 type Result struct {
-	Records record.Cluster // the last records that were read in the wait for the new primary
-	Term    record.Term    // the new primary's term
+	Records stored.Cluster // the last records that were read in the wait for the new primary
+	Term    stored.Term    // the new primary's term
 }
 
 // DeclinedError holds the error of Config.ConfirmElection or Config.ConfirmWinner.
@@ -187,7 +187,7 @@ func (f *failover) openElection(ctx context.Context) (uint64, error) {
 
 // awaitVotes waits for the votes in an election, or in the one that replaces it. It returns the
 // latest records and the ID of the election that it awaited last.
-func (f *failover) awaitVotes(ctx context.Context, id uint64) (record.Cluster, uint64, error) {
+func (f *failover) awaitVotes(ctx context.Context, id uint64) (stored.Cluster, uint64, error) {
 	if f.cfg.Waiting != nil {
 		f.cfg.Waiting(id)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/manualfailover"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/pg"
 )
@@ -52,10 +53,10 @@ func newCluster(t *testing.T) *cluster {
 func (c *cluster) openElection(id uint64) {
 	b := quorum.Member{Node: "b", Incarnation: "1"}
 	c.Put(map[string]any{
-		c.keys.FailoverState(): record.FailoverState{
-			Format: 1, ID: id, Nonce: "n", Phase: record.PhaseFencing, Electorate: c.Records().Quorum.Value.D(),
+		c.keys.FailoverState(): stored.FailoverState{
+			Format: 1, ID: id, Nonce: "n", Phase: stored.PhaseFencing, Electorate: c.Records().Quorum.Value.D(),
 		},
-		c.keys.Vote(id, "b"): record.Vote{
+		c.keys.Vote(id, "b"): stored.Vote{
 			Format: 1, ID: id, Nonce: "n", Member: b, Position: pg.Position{Timeline: 4, LSN: 5}, HasPosition: true, MayWin: true,
 		},
 	})
@@ -115,6 +116,6 @@ func TestDeclinedStepWritesNothing(t *testing.T) {
 		c.openElection(9)
 		_, err = manualfailover.Run(t.Context(), c.cfg)
 		require.ErrorAs(t, err, &declined)
-		require.Equal(t, record.PhaseFencing, c.Records().Failover.Value.Phase)
+		require.Equal(t, stored.PhaseFencing, c.Records().Failover.Value.Phase)
 	})
 }

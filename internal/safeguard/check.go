@@ -4,10 +4,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Action is a way to destroy data. Its value completes the sentence "refusing to ...".
@@ -63,7 +63,7 @@ type Facts struct {
 	Node    string
 	State   localstate.LocalState
 	Data    Data
-	Records record.Cluster
+	Records stored.Cluster
 
 	// Marker is the data generation of the data directory, if HasMarker is true.
 	Marker    Marker
@@ -130,7 +130,7 @@ func (f Facts) trust() (proven bool, err error) {
 	case len(now.Errs) > 0:
 		return false, fmt.Errorf("%w: %w", ErrUnproven, now.Errs[0])
 	case now.Initialize.Value == "",
-		record.Origin(now.History.Value, now.Quorum.Value) == "",
+		stored.Origin(now.History.Value, now.Quorum.Value) == "",
 		now.Quorum.Value.Version == 0:
 		return false, fmt.Errorf("%w: the records under %s are missing or incomplete", ErrUnproven, now.Keys.Prefix())
 	}
@@ -142,7 +142,7 @@ func (f Facts) trust() (proven bool, err error) {
 	if ahead := clusterstate.NodesAheadOfStore(now); len(ahead) > 0 {
 		return false, fmt.Errorf("%w: %s has seen newer records; see pghad rebuild-records", ErrStale, ahead[0])
 	}
-	return f.State.SystemID != "" && record.Origin(kept.History, kept.Quorum) != "", nil
+	return f.State.SystemID != "" && stored.Origin(kept.History, kept.Quorum) != "", nil
 }
 
 // overwrite checks the Overwrite action.
@@ -259,7 +259,7 @@ func (f Facts) otherSystem() error {
 }
 
 // hadSystem reports whether the data of a cluster has, or once had, the system identifier.
-func hadSystem(now record.Cluster, system string) bool {
+func hadSystem(now stored.Cluster, system string) bool {
 	for _, g := range now.Generation.Value.Chain() {
 		if g.Former == system {
 			return true

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -25,18 +26,18 @@ func keysOf(namespace string) record.Keys {
 
 // cluster returns the records of a cluster with system identifier 7 and one term for each cause.
 // Every random value is derived from name. Node a is the leader.
-func cluster(name string, causes ...record.Cause) record.Cluster {
-	now := record.Cluster{Keys: keysOf("service"), Leader: record.Lock{Holder: "a", Created: 1}}
+func cluster(name string, causes ...stored.Cause) stored.Cluster {
+	now := stored.Cluster{Keys: keysOf("service"), Leader: stored.Lock{Holder: "a", Created: 1}}
 	now.Initialize.Value = "7"
-	for i, cause := range append([]record.Cause{record.CauseCreated}, causes...) {
+	for i, cause := range append([]stored.Cause{stored.CauseCreated}, causes...) {
 		id := uint64(i + 1)
 		nonce := fmt.Sprint(name, id)
 		primary := quorum.Member{Node: "a", Incarnation: nonce}
-		now.History.Value = append(now.History.Value, record.Term{ID: id, Primary: "a", Timeline: 1, At: nonce, Cause: cause})
-		now.Failover.Value = record.FailoverState{ID: id, Nonce: nonce, Phase: record.PhaseTaken, Winner: primary}
-		now.Quorum.Value = record.Quorum{Version: id, Nonce: nonce, Primary: primary}
-		if cause == record.CauseReplaced {
-			now.Generation.Value = record.Generation{Number: now.Generation.Value.Number + 1, Term: id, Node: "a", At: nonce, Former: "7", Keeper: "c"}
+		now.History.Value = append(now.History.Value, stored.Term{ID: id, Primary: "a", Timeline: 1, At: nonce, Cause: cause})
+		now.Failover.Value = stored.FailoverState{ID: id, Nonce: nonce, Phase: stored.PhaseTaken, Winner: primary}
+		now.Quorum.Value = stored.Quorum{Version: id, Nonce: nonce, Primary: primary}
+		if cause == stored.CauseReplaced {
+			now.Generation.Value = stored.Generation{Number: now.Generation.Value.Number + 1, Term: id, Node: "a", At: nonce, Former: "7", Keeper: "c"}
 		}
 	}
 	now.History.Value[0].Origin = name
@@ -44,12 +45,12 @@ func cluster(name string, causes ...record.Cause) record.Cluster {
 }
 
 const (
-	failover = record.CauseFailover
-	replaced = record.CauseReplaced
+	failover = stored.CauseFailover
+	replaced = stored.CauseReplaced
 )
 
 // nodeB returns the facts of replica b, which last saw the cluster in its second term.
-func nodeB(now record.Cluster) safeguard.Facts {
+func nodeB(now stored.Cluster) safeguard.Facts {
 	return safeguard.Facts{
 		Node: "b", State: safeguard.Reset(localstate.LocalState{}, "life", cluster("ours", failover)), Records: now,
 		Data: safeguard.Data{Present: true, SystemID: "7"}, WAL: safeguard.WAL{End: at(1, 100), AtEnd: safeguard.Same},
@@ -61,22 +62,22 @@ func addB(f *safeguard.Facts) {
 	f.Records.Quorum.Value.Members = []quorum.Member{{Node: "b", Incarnation: "life"}}
 }
 
-func standby(origin string) record.Cluster {
+func standby(origin string) stored.Cluster {
 	now := cluster("ours", failover, failover)
-	now.History.Value, now.Leader = nil, record.Lock{}
-	now.Quorum.Value = now.Quorum.Value.Follow("demoted", record.Standby{Origin: origin})
+	now.History.Value, now.Leader = nil, stored.Lock{}
+	now.Quorum.Value = now.Quorum.Value.Follow("demoted", stored.Standby{Origin: origin})
 	return now
 }
 
 // TestJudgeByOrigin uses a node that has no committed position.
 func TestJudgeByOrigin(t *testing.T) {
 	t.Parallel()
-	later := func(name string) record.Cluster { return cluster(name, failover, failover, failover) }
+	later := func(name string) stored.Cluster { return cluster(name, failover, failover, failover) }
 	promoted := func(f *safeguard.Facts) {
-		f.Records.History.Value = record.History{{ID: 5, Primary: "a", At: "promoted", Cause: record.CausePromoted}}
+		f.Records.History.Value = stored.History{{ID: 5, Primary: "a", At: "promoted", Cause: stored.CausePromoted}}
 	}
 	for name, c := range map[string]struct {
-		now    record.Cluster
+		now    stored.Cluster
 		change func(*safeguard.Facts)
 		want   error
 	}{
@@ -169,14 +170,14 @@ func TestCheck(t *testing.T) {
 		{"node has seen a later term", all, func(f *facts) { f.State.SeenTerm = 9 }, safeguard.ErrStale},
 		{"node has seen a later quorum", all, func(f *facts) { f.State.SeenQuorum = 9 }, safeguard.ErrStale},
 		{"another node has seen a later term", all, func(f *facts) {
-			f.Records.Members = []record.Host{{Name: "c"}}
-			f.Records.Members[0].Value.Remembers = &record.Remembered{SystemID: "7", Term: 9}
+			f.Records.Members = []stored.Host{{Name: "c"}}
+			f.Records.Members[0].Value.Remembers = &stored.Remembered{SystemID: "7", Term: 9}
 		}, safeguard.ErrStale},
 		{"records lack the term of the committed position", all, func(f *facts) {
 			f.State.Committed, f.Records.History.Value[1].At = committedAt(2, at(1, 100)), "other"
 		}, safeguard.ErrForeign},
 		{"records were rebuilt without the node's last term", retire, func(f *facts) {
-			f.Records = cluster("ours", failover, record.CauseRebuilt, replaced)
+			f.Records = cluster("ours", failover, stored.CauseRebuilt, replaced)
 			f.Records.History.Value[1].At = "other"
 		}, nil},
 		{"records of a copy that lacks the committed position", all, func(f *facts) {
@@ -189,7 +190,7 @@ func TestCheck(t *testing.T) {
 		}, safeguard.ErrForeign},
 		{"data of another system", []safeguard.Action{safeguard.Overwrite, safeguard.Retire}, func(f *facts) { f.Data.SystemID = "8" }, safeguard.ErrForeign},
 		{"data from before several upgrades", retire, func(f *facts) {
-			f.Data.SystemID, f.Records.Generation.Value.Previous = "5", &record.Generation{Number: 1, Former: "5"}
+			f.Data.SystemID, f.Records.Generation.Value.Previous = "5", &stored.Generation{Number: 1, Former: "5"}
 		}, nil},
 		{"data from before upgrades by an earlier release", retire, func(f *facts) {
 			f.Records.Initialize.Value, f.Records.Generation.Value.Former = "9", "8"
@@ -198,7 +199,7 @@ func TestCheck(t *testing.T) {
 		{"quorum member", overwrite, addB, safeguard.ErrNeeded},
 		{"released quorum member", overwrite, func(f *facts) { addB(f); f.Released = true }, nil},
 		{"quorum member below its minimum recovery point", overwrite, func(f *facts) { addB(f); f.State.Floor = pg.Position{Timeline: 1, LSN: 1} }, nil},
-		{"no leader", overwrite, func(f *facts) { f.Records.Leader = record.Lock{} }, safeguard.ErrNeeded},
+		{"no leader", overwrite, func(f *facts) { f.Records.Leader = stored.Lock{} }, safeguard.ErrNeeded},
 		{"ahead of the primary", overwrite, func(f *facts) { f.State.Ahead = true }, safeguard.ErrCommitted},
 		{"ahead of the primary, reinit", overwrite, func(f *facts) { f.State.Ahead, f.Ordered = true, true }, nil},
 		{"standby cluster", overwrite, func(f *facts) { f.Records = standby("ours") }, nil},
@@ -207,16 +208,16 @@ func TestCheck(t *testing.T) {
 		{"quorum member", retire, addB, safeguard.ErrNotOrdered},
 		{"data is of this generation", retire, func(f *facts) { f.Marker.Term = 3 }, safeguard.ErrNotOrdered},
 		{"generation record of another cluster", followers, func(f *facts) { f.Records.History.Value[2].Cause = failover }, safeguard.ErrNotOrdered},
-		{"generation record lost", retire, func(f *facts) { f.Records.Generation.Value = record.Generation{} }, nil},
+		{"generation record lost", retire, func(f *facts) { f.Records.Generation.Value = stored.Generation{} }, nil},
 		{"--finish of another cluster", deleteOld, func(f *facts) { f.Records.Generation.Value.At = "other" }, safeguard.ErrNotOrdered},
 		{"data is of another generation", onRetired, func(f *facts) { f.Marker.Term = 2 }, safeguard.ErrNotOrdered},
 		{"unarchived WAL", deleteOld, func(f *facts) { f.Unarchived = true }, safeguard.ErrNeeded},
 		{"no --finish", deleteOld, func(f *facts) { f.Records.Generation.Value.Finished = "" }, safeguard.ErrNotOrdered},
 		{"next replacement in progress", deleteOld, func(f *facts) { f.Replacing = "next" }, safeguard.ErrNotOrdered},
 		{"new data only on the primary", deleteOld, func(f *facts) { f.Data = safeguard.Data{} }, nil},
-		{"new data only on this node", deleteOld, func(f *facts) { f.Records.Leader = record.Lock{} }, nil},
-		{"no new data", deleteOld, func(f *facts) { f.Data, f.Records.Leader = safeguard.Data{}, record.Lock{} }, safeguard.ErrNeeded},
-		{"new data is incomplete", deleteOld, func(f *facts) { f.State.Copying, f.Records.Leader = true, record.Lock{} }, safeguard.ErrNeeded},
+		{"new data only on this node", deleteOld, func(f *facts) { f.Records.Leader = stored.Lock{} }, nil},
+		{"no new data", deleteOld, func(f *facts) { f.Data, f.Records.Leader = safeguard.Data{}, stored.Lock{} }, safeguard.ErrNeeded},
+		{"new data is incomplete", deleteOld, func(f *facts) { f.State.Copying, f.Records.Leader = true, stored.Lock{} }, safeguard.ErrNeeded},
 		{"node keeps the data for --undo", onRetired[:1], func(f *facts) { f.Records.Generation.Value.Keeper = "b" }, safeguard.ErrNeeded},
 
 		{"clone has not caught up", []safeguard.Action{safeguard.DeleteSuperseded}, func(f *facts) { f.State.Aside = rejoin.AsideVote }, safeguard.ErrNeeded},

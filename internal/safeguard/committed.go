@@ -7,9 +7,9 @@ import (
 	"math"
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -111,7 +111,7 @@ func Discard(f Facts) (ordered bool, err error) {
 
 // discardCommitted decides for an upstream that lacks the node's committed position. The position
 // must have been given up knowingly.
-func (f Facts) discardCommitted(committed record.Committed) (ordered bool, err error) {
+func (f Facts) discardCommitted(committed stored.Committed) (ordered bool, err error) {
 	term, dropped := clusterstate.Dropping(f.Records.History.Value, committed)
 	switch {
 	case GivenUp(f.State, f.Records):
@@ -128,7 +128,7 @@ func (f Facts) discardCommitted(committed record.Committed) (ordered bool, err e
 }
 
 // GivenUp reports whether a node's commits predate a demotion that allowed their loss.
-func GivenUp(state localstate.LocalState, now record.Cluster) bool {
+func GivenUp(state localstate.LocalState, now stored.Cluster) bool {
 	standby := now.Quorum.Value.Standby
 	// A demotion whose WAL the other cluster confirmed was meant to lose nothing, so it is not an
 	// order to discard commits.
@@ -173,21 +173,21 @@ func (f Facts) discardTail() (ordered bool, err error) {
 }
 
 // termsSince returns the terms that began after the last one whose WAL the node is known to have.
-func (f Facts) termsSince() record.History {
+func (f Facts) termsSince() stored.History {
 	history := f.Records.History.Value
 	from := 0
 	for i, term := range history {
-		if term.ID <= f.State.Committed.Term || term.Cause == record.CauseReplaced {
+		if term.ID <= f.State.Committed.Term || term.Cause == stored.CauseReplaced {
 			from = i + 1
 		}
 	}
 	history = history[from:]
-	promotion := slices.IndexFunc(history, func(t record.Term) bool {
+	promotion := slices.IndexFunc(history, func(t stored.Term) bool {
 		return t.Timeline == f.WAL.End.Timeline && t.Parent != 0
 	})
 	return history[promotion+1:]
 }
 
-func byOperator(term record.Term) bool {
-	return term.Cause == record.CauseOperator || term.Cause == record.CausePromoted
+func byOperator(term stored.Term) bool {
+	return term.Cause == stored.CauseOperator || term.Cause == stored.CausePromoted
 }

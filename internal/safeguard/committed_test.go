@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -42,7 +43,7 @@ func TestDiscard(t *testing.T) {
 		changes = []func(*facts)
 	)
 	const automatic, ordered, preserved = "automatic", "ordered", "preserved"
-	loss := func(cause record.Cause, published pg.LSN, doubtful ...quorum.Member) func(*facts) {
+	loss := func(cause stored.Cause, published pg.LSN, doubtful ...quorum.Member) func(*facts) {
 		return func(f *facts) {
 			term := &f.Records.History.Value[2]
 			term.Cause, term.Loss = cause, &record.Loss{Published: at(1, published), Doubtful: doubtful}
@@ -64,7 +65,7 @@ func TestDiscard(t *testing.T) {
 		standbyCluster = func(f *facts) { f.Records, f.State.Committed.Term = standby("ours"), 0 }
 		laterDoubt     = func(f *facts) {
 			f.Records.History.Value = append(f.Records.History.Value,
-				record.Term{ID: 4, Timeline: 3, Parent: 2, SwitchAt: 500, Loss: &record.Loss{Doubtful: []quorum.Member{{Node: "c"}}}})
+				stored.Term{ID: 4, Timeline: 3, Parent: 2, SwitchAt: 500, Loss: &record.Loss{Doubtful: []quorum.Member{{Node: "c"}}}})
 		}
 	)
 	for name, c := range map[string]struct {
@@ -94,12 +95,12 @@ func TestDiscard(t *testing.T) {
 
 		"async, within the published position": {changes{committedLater, loss(failover, 250)}, automatic},
 		"async, past the published position":   {changes{committedLater, loss(failover, 240)}, preserved},
-		"operator allowed the loss":            {changes{committedLater, loss(record.CauseOperator, 250)}, ordered},
-		"operator allowed an unknown loss":     {changes{loss(record.CauseOperator, 100)}, ordered},
-		"commits that the operator never saw":  {changes{committedLater, loss(record.CauseOperator, 240)}, preserved},
+		"operator allowed the loss":            {changes{committedLater, loss(stored.CauseOperator, 250)}, ordered},
+		"operator allowed an unknown loss":     {changes{loss(stored.CauseOperator, 100)}, ordered},
+		"commits that the operator never saw":  {changes{committedLater, loss(stored.CauseOperator, 240)}, preserved},
 
 		"unknown origin, diverged":            {changes{unproven}, preserved},
-		"unknown origin, operator's failover": {changes{unproven, loss(record.CauseOperator, 400)}, preserved},
+		"unknown origin, operator's failover": {changes{unproven, loss(stored.CauseOperator, 400)}, preserved},
 		"copied together with its state":      {changes{func(f *facts) { f.State.Unproven, f.WAL.HasCommitted = true, true }}, automatic},
 		"unknown origin, contained":           {changes{unproven, behind}, automatic},
 		"unknown origin, WAL removed":         {changes{unproven, behind, recycled}, preserved},
@@ -132,17 +133,17 @@ func TestDiscard(t *testing.T) {
 func TestJudgeByDescent(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		change func(term *record.Term)
+		change func(term *stored.Term)
 		want   error
 	}{
-		"the next term has the position":          {func(t *record.Term) { t.SwitchAt = 250 }, nil},
-		"a copy was taken before the position":    {func(*record.Term) {}, safeguard.ErrForeign},
-		"an election gave the position up":        {func(t *record.Term) { t.Covers = at(1, 250) }, nil},
-		"so did an election of an older release":  {func(t *record.Term) { t.Loss = &record.Loss{Published: at(1, 260)} }, nil},
-		"a copy reports a loss of its own":        {func(t *record.Term) { t.Loss = &record.Loss{Published: at(1, 210)} }, safeguard.ErrForeign},
-		"a restore covers the position":           {func(t *record.Term) { t.Cause, t.Covers = replaced, at(1, 250) }, nil},
-		"a copy was restored":                     {func(t *record.Term) { t.Cause, t.Covers = replaced, at(1, 210) }, safeguard.ErrForeign},
-		"an older release has recorded a restore": {func(t *record.Term) { t.Cause = replaced }, nil},
+		"the next term has the position":          {func(t *stored.Term) { t.SwitchAt = 250 }, nil},
+		"a copy was taken before the position":    {func(*stored.Term) {}, safeguard.ErrForeign},
+		"an election gave the position up":        {func(t *stored.Term) { t.Covers = at(1, 250) }, nil},
+		"so did an election of an older release":  {func(t *stored.Term) { t.Loss = &record.Loss{Published: at(1, 260)} }, nil},
+		"a copy reports a loss of its own":        {func(t *stored.Term) { t.Loss = &record.Loss{Published: at(1, 210)} }, safeguard.ErrForeign},
+		"a restore covers the position":           {func(t *stored.Term) { t.Cause, t.Covers = replaced, at(1, 250) }, nil},
+		"a copy was restored":                     {func(t *stored.Term) { t.Cause, t.Covers = replaced, at(1, 210) }, safeguard.ErrForeign},
+		"an older release has recorded a restore": {func(t *stored.Term) { t.Cause = replaced }, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -169,7 +170,7 @@ func TestJudgeByDescent(t *testing.T) {
 func TestUpgradeDoesNotHideAFork(t *testing.T) {
 	t.Parallel()
 	f := formerPrimary()
-	f.Records.History.Value = f.Records.History.Value.Reused(1).With(record.Term{ID: 4, Timeline: 1, Cause: replaced, Covers: at(2, 900)})
+	f.Records.History.Value = f.Records.History.Value.Reused(1).With(stored.Term{ID: 4, Timeline: 1, Cause: replaced, Covers: at(2, 900)})
 	require.NoError(t, safeguard.Judge(f.State, safeguard.Remembered(f.State), f.Records))
 	f.State.Committed = committedAt(2, at(1, 250))
 	require.ErrorIs(t, safeguard.Judge(f.State, safeguard.Remembered(f.State), f.Records), safeguard.ErrForeign)

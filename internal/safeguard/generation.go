@@ -3,8 +3,8 @@ package safeguard
 import (
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Marker records which data generation a node's data belongs to. It is stored as generation.json.
@@ -23,16 +23,16 @@ type Marker struct {
 }
 
 // Joined returns the marker that a node saves when its data becomes part of generation g.
-func (m Marker) Joined(g record.Generation) Marker {
+func (m Marker) Joined(g stored.Generation) Marker {
 	return Marker{Number: max(m.Number+1, g.Number), Deleted: m.Deleted, Term: g.Term}
 }
 
 // Reset returns the local state for a node whose data was replaced. It keeps the node's election
 // state, such as its promised term, and its knowledge of the cluster. It discards all state that
 // describes the old data.
-func Reset(state localstate.LocalState, incarnation string, now record.Cluster) localstate.LocalState {
+func Reset(state localstate.LocalState, incarnation string, now stored.Cluster) localstate.LocalState {
 	kept := Remembered(state)
-	kept.Committed = record.Committed{}
+	kept.Committed = stored.Committed{}
 	kept.SystemID = now.Initialize.Value
 	kept.Quorum = now.Quorum.Value
 	kept.History = now.History.Value
@@ -53,7 +53,7 @@ func Reset(state localstate.LocalState, incarnation string, now record.Cluster) 
 		SeenQuorumNonce: state.SeenQuorumNonce,
 		Promising:       state.Promising,
 	}
-	next.Learn("", now, string(record.Encode(kept)))
+	next.Learn("", now, string(stored.Encode(kept)))
 	return next
 }
 
@@ -150,16 +150,16 @@ func (f Facts) predatesLastReplacement() bool {
 // behind by another cluster and is ignored. A history entry without a matching generation record
 // remains after the records were rebuilt. In that case the result has no number and is not marked
 // as finished.
-func LastReplacement(now record.Cluster) record.Generation {
+func LastReplacement(now stored.Cluster) stored.Generation {
 	g := now.Generation.Value
 	history := now.History.Value
 	for _, t := range slices.Backward(history) {
 		switch {
-		case t.Cause != record.CauseReplaced:
+		case t.Cause != stored.CauseReplaced:
 		case t.ID == g.Term && t.Primary == g.Node && t.At == g.At:
 			return g
 		default:
-			return record.Generation{Term: t.ID, Node: t.Primary, At: t.At}
+			return stored.Generation{Term: t.ID, Node: t.Primary, At: t.At}
 		}
 	}
 	// The entry may have been trimmed, or removed by a demotion.
@@ -168,5 +168,5 @@ func LastReplacement(now record.Cluster) record.Generation {
 	if termHasStarted && predatesHistory {
 		return g
 	}
-	return record.Generation{}
+	return stored.Generation{}
 }

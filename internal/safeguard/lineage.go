@@ -3,17 +3,17 @@ package safeguard
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Remembered returns the records that a node last accepted, together with its committed position,
 // or the zero value if it has none.
-func Remembered(state localstate.LocalState) record.Remembered {
-	kept, err := record.Decode[record.Remembered]("remembered", []byte(state.Remembered))
+func Remembered(state localstate.LocalState) stored.Remembered {
+	kept, err := stored.Decode[stored.Remembered]("remembered", []byte(state.Remembered))
 	if err != nil {
-		return record.Remembered{}
+		return stored.Remembered{}
 	}
 	kept.Committed = state.Committed.Record()
 	return kept
@@ -22,7 +22,7 @@ func Remembered(state localstate.LocalState) record.Remembered {
 // Judge compares the records in a store with those that a node last accepted. It returns nil if the
 // store continues them. Otherwise the error wraps ErrStale if the node's records continue those of
 // the store, and ErrForeign if neither continues the other. In the last case the node is a stray.
-func Judge(state localstate.LocalState, kept record.Remembered, now record.Cluster) error {
+func Judge(state localstate.LocalState, kept stored.Remembered, now stored.Cluster) error {
 	const remedy = "check the namespace and dcs settings of this node, or, to make it join this cluster with a new clone, " +
 		"stop pghad and move its data directory and state.json away"
 	store := clusterstate.Copy(now)
@@ -49,7 +49,7 @@ func Judge(state localstate.LocalState, kept record.Remembered, now record.Clust
 
 // olderRecords returns a message if the store is older than the records that a node has already
 // read, and "" otherwise. The kept argument is the history that the node last accepted.
-func olderRecords(state localstate.LocalState, kept record.History, now record.Cluster) string {
+func olderRecords(state localstate.LocalState, kept stored.History, now stored.Cluster) string {
 	const cause = "it was restored or is another one"
 	election := now.Failover.Value
 	recorded := now.Quorum.Value

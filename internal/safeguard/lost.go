@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // ErrLost means that an operator has declared a node lost, and that the cluster has continued
@@ -22,20 +22,20 @@ func (lostError) Unwrap() error { return ErrForeign }
 
 // DeclaredLost returns the first repair that has declared the node lost, unless the node has accepted
 // the records of the repaired store since.
-func DeclaredLost(node string, state localstate.LocalState, repairs []record.Repair) (record.Repair, bool) {
+func DeclaredLost(node string, state localstate.LocalState, repairs []stored.Repair) (stored.Repair, bool) {
 	accepted := strings.Fields(state.SeenRepairs)
 	for _, r := range repairs {
 		if slices.Contains(r.Lost, node) && !slices.Contains(accepted, r.ID) {
 			return r, true
 		}
 	}
-	return record.Repair{}, false
+	return stored.Repair{}, false
 }
 
 // JudgeNode is like Judge, but also applies the operator's repairs of the store. Lost nodes can hold
 // elections among themselves, so their records may look newer than those of the survivors. The
 // repair wins: such a node is a stray (ErrLost), and does not make the store stale.
-func JudgeNode(node string, state localstate.LocalState, kept record.Remembered, now record.Cluster) error {
+func JudgeNode(node string, state localstate.LocalState, kept stored.Remembered, now stored.Cluster) error {
 	err := Judge(state, kept, now)
 	repair, lost := DeclaredLost(node, state, now.Repairs)
 	if err == nil || !lost {
@@ -58,7 +58,7 @@ func JudgeNode(node string, state localstate.LocalState, kept record.Remembered,
 
 // hasContinued reports whether the cluster has had a primary of its own since a repair. Until then,
 // no commit depends on the repair, and the records of returning nodes can restore all lost commits.
-func hasContinued(now record.Cluster, repair record.Repair) bool {
+func hasContinued(now stored.Cluster, repair stored.Repair) bool {
 	primary := now.Quorum.Value.Primary.Node
 	return now.Quorum.Revision > repair.Revision || primary != "" && !slices.Contains(repair.Lost, primary)
 }

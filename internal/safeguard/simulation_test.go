@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -54,7 +55,7 @@ type dataset struct {
 // site holds the records of one cluster.
 type site struct {
 	name string
-	now  record.Cluster
+	now  stored.Cluster
 	data dataset // the data of the cluster's primary
 }
 
@@ -78,9 +79,9 @@ type simulation struct {
 	others   []*site
 	nodes    []*node
 	finished map[int]bool // generations of s.own for which an operator has run --finish
-	backup   record.Cluster
+	backup   stored.Cluster
 	// healthy holds the records of s.own from before its store was restored from a backup, or nil.
-	healthy *record.Cluster
+	healthy *stored.Cluster
 }
 
 func newSimulation(t *testing.T, seed uint64, reached map[string]bool) *simulation {
@@ -126,12 +127,12 @@ func (s *simulation) event() {
 	case 1, 2:
 		n.uses = s.own
 	case 3:
-		s.elect(other, record.CauseFailover, 1)
+		s.elect(other, stored.CauseFailover, 1)
 		s.replace(other, "a")
 		s.operate(other, func(o *admin.Operator) error { return o.FinishGeneration(s.t.Context()) })
 	case 4:
 		if s.healthy == nil {
-			s.elect(s.own, record.CauseFailover, 1)
+			s.elect(s.own, stored.CauseFailover, 1)
 		}
 	case 5, 6:
 		s.replaceOn(n)
@@ -244,13 +245,13 @@ func (s *simulation) reconcile(n *node) {
 }
 
 // elect starts a new term whose number is the last term's number plus leap.
-func (s *simulation) elect(at *site, cause record.Cause, leap uint64) {
+func (s *simulation) elect(at *site, cause stored.Cause, leap uint64) {
 	now, nonce := &at.now, s.nonce()
 	primary := quorum.Member{Node: "a", Incarnation: nonce}
-	now.Leader = record.Lock{Holder: "a", Created: 1}
-	now.Failover.Value = record.FailoverState{Format: 1, ID: now.Failover.Value.ID + leap, Nonce: nonce, Phase: record.PhaseTaken, Winner: primary}
+	now.Leader = stored.Lock{Holder: "a", Created: 1}
+	now.Failover.Value = stored.FailoverState{Format: 1, ID: now.Failover.Value.ID + leap, Nonce: nonce, Phase: stored.PhaseTaken, Winner: primary}
 	now.Quorum.Value = now.Quorum.Value.Next(nonce, quorum.Config{Mode: quorum.ModeQuorum, Primary: primary})
-	now.History.Value = now.History.Value.With(record.Term{
+	now.History.Value = now.History.Value.With(stored.Term{
 		ID: now.Failover.Value.ID, Primary: "a", Timeline: 1, At: s.wall().Format(time.RFC3339), Cause: cause,
 	})
 }
@@ -264,13 +265,13 @@ func (s *simulation) operate(at *site, command func(*admin.Operator) error) {
 	now.Quorum.Value.Format, now.Quorum.Value.Mode, now.Failover.Value.Format = 1, quorum.ModeQuorum, 1
 	ops := []dcs.Op{
 		{Key: keys.Initialize(), Value: []byte(now.Initialize.Value)},
-		{Key: keys.Quorum(), Value: record.Encode(now.Quorum.Value)},
-		{Key: keys.FailoverState(), Value: record.Encode(now.Failover.Value)},
-		{Key: keys.History(), Value: record.Encode(now.History.Value)},
-		{Key: keys.Status(), Value: record.Encode(now.Status.Value)},
+		{Key: keys.Quorum(), Value: stored.Encode(now.Quorum.Value)},
+		{Key: keys.FailoverState(), Value: stored.Encode(now.Failover.Value)},
+		{Key: keys.History(), Value: stored.Encode(now.History.Value)},
+		{Key: keys.Status(), Value: stored.Encode(now.Status.Value)},
 	}
 	if now.Generation.Value.Number > 0 {
-		ops = append(ops, dcs.Op{Key: keys.Generation(), Value: record.Encode(now.Generation.Value)})
+		ops = append(ops, dcs.Op{Key: keys.Generation(), Value: stored.Encode(now.Generation.Value)})
 	}
 	_, err := store.Commit(ctx, dcs.Txn{Then: ops})
 	require.NoError(s.t, err)
@@ -279,8 +280,8 @@ func (s *simulation) operate(at *site, command func(*admin.Operator) error) {
 	require.NoError(s.t, command(o))
 	kvs, err := store.List(ctx, keys.Prefix())
 	require.NoError(s.t, err)
-	at.now = record.Parse(keys, kvs)
-	at.now.Leader = record.Lock{Holder: at.now.Failover.Value.Winner.Node, Created: 1}
+	at.now = stored.Parse(keys, kvs)
+	at.now.Leader = stored.Lock{Holder: at.now.Failover.Value.Winner.Node, Created: 1}
 }
 
 // replace restores or upgrades a site, and returns the member that holds the new data.
@@ -321,7 +322,7 @@ func (s *simulation) replaceOn(n *node) {
 	n.state.Bind(s.own.now.Failover.Value.ID, s.own.now.Failover.Value.Nonce)
 	if s.rand.IntN(3) == 0 { // A test cluster is built from a snapshot of the store and then restored.
 		copied := &site{name: "snapshot", now: s.own.now, data: s.own.data}
-		copied.now.Status.Value = record.Status{Format: 1, Committed: record.Committed{Term: n.state.Pledge, Position: at(1, 100)}}
+		copied.now.Status.Value = stored.Status{Format: 1, Committed: stored.Committed{Term: n.state.Pledge, Position: at(1, 100)}}
 		s.replace(copied, "a")
 		s.operate(copied, func(o *admin.Operator) error { return o.FinishGeneration(s.t.Context()) })
 		f := s.facts(n)
@@ -349,7 +350,7 @@ func (s *simulation) disturbStore() {
 		s.logf("the store is restored")
 		healthy := s.own.now
 		s.healthy, s.own.now = &healthy, s.backup
-		s.own.now.Leader = record.Lock{}
+		s.own.now.Leader = stored.Lock{}
 	}
 }
 
@@ -359,11 +360,11 @@ func (s *simulation) rebuild() {
 	s.logf("the records are rebuilt")
 	generation := s.own.now.Generation
 	if s.rand.IntN(2) == 0 { // An operator has emptied the store first.
-		generation = record.Rec[record.Generation]{}
+		generation = record.Rec[stored.Generation]{}
 	}
 	s.own.now, s.healthy = *s.healthy, nil
 	s.own.now.Generation = generation
-	s.elect(s.own, record.CauseRebuilt, 1000)
+	s.elect(s.own, stored.CauseRebuilt, 1000)
 }
 
 // downgrade drops the fields that an earlier release does not know from the records and, on a node

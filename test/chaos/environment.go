@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -32,7 +33,7 @@ type environment struct {
 }
 
 // records reads the cluster's records and remembers the leader.
-func (f *environment) records(ctx context.Context) (record.Cluster, error) {
+func (f *environment) records(ctx context.Context) (stored.Cluster, error) {
 	records, err := f.cluster.Records(ctx)
 	if err != nil {
 		return records, err

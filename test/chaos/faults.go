@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -302,7 +303,7 @@ func (f *environment) load(ctx context.Context, args []string) (undo, error) {
 // replaced reports whether the node of a recorded quorum member now has a different incarnation,
 // for example after a manual promotion. The copy of the data that the quorum record refers to is
 // then lost too.
-func replaced(records record.Cluster, m quorum.Member) bool {
+func replaced(records stored.Cluster, m quorum.Member) bool {
 	published, ok := records.Member(m.Node)
 	return ok && published.Incarnation != "" && published.Incarnation != m.Incarnation
 }

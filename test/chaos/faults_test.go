@@ -7,15 +7,16 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestReplaced verifies that a recorded member counts as destroyed once its node has a new
 // incarnation.
 func TestReplaced(t *testing.T) {
 	t.Parallel()
-	records := record.Cluster{Members: []record.Host{
-		{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{Incarnation: "2"}}},
-		{Name: "b", Rec: record.Rec[record.Member]{Value: record.Member{}}},
+	records := stored.Cluster{Members: []stored.Host{
+		{Name: "a", Rec: record.Rec[stored.Member]{Value: stored.Member{Incarnation: "2"}}},
+		{Name: "b", Rec: record.Rec[stored.Member]{Value: stored.Member{}}},
 	}}
 	for member, want := range map[quorum.Member]bool{
 		{Node: "a", Incarnation: "1"}: true,

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/workload"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -31,7 +31,7 @@ type termStart struct {
 	At    time.Duration // when it was observed
 	Node  string
 	Term  uint64
-	Cause record.Cause
+	Cause stored.Cause
 }
 
 // observer polls the nodes and the store throughout a run, for the report's timeline.
@@ -96,7 +96,7 @@ func (o *observer) see(at time.Duration, looks []workload.Look) {
 	}
 }
 
-func (o *observer) read(records record.Cluster) {
+func (o *observer) read(records stored.Cluster) {
 	term, err := records.InOffice()
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
@@ -184,7 +184,7 @@ func windows(conflicts []workload.Conflict, start time.Duration) []window {
 	return found
 }
 
-func terms(history record.History) map[string]int {
+func terms(history stored.History) map[string]int {
 	count := map[string]int{}
 	for _, term := range history {
 		count[string(term.Cause)]++

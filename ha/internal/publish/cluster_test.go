@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -15,9 +16,9 @@ func TestStatusRetainsAddresses(t *testing.T) {
 	t.Parallel()
 	v := View{Name: "a"}
 	v.Server.SlotsFrom = map[string]pg.LSN{record.SlotName("b"): 1}
-	v.Records.Members = []record.Host{{Name: "a"}}
+	v.Records.Members = []stored.Host{{Name: "a"}}
 	v.Records.Members[0].Value.ConnURL = "postgres://moved:5432"
-	v.Records.Status.Value.Nodes = map[string]record.NodeStatus{"a": {ConnURL: "postgres://a:5432"}, "b": {ConnURL: "postgres://b:5432"}}
+	v.Records.Status.Value.Nodes = map[string]stored.NodeStatus{"a": {ConnURL: "postgres://a:5432"}, "b": {ConnURL: "postgres://b:5432"}}
 
 	nodes, _ := new(State).nodeStatuses(v)
 	require.Equal(t, "postgres://moved:5432", nodes["a"].ConnURL)
@@ -29,7 +30,7 @@ func TestStatusRetainsAddresses(t *testing.T) {
 func TestStatusRetainsZones(t *testing.T) {
 	t.Parallel()
 	v := View{Name: "a"}
-	v.Records.Members = []record.Host{{Name: "a"}, {Name: "b"}, {Name: "c"}}
+	v.Records.Members = []stored.Host{{Name: "a"}, {Name: "b"}, {Name: "c"}}
 	for i, h := range v.Records.Members {
 		v.Records.Members[i].Value.Zone = "zone-" + h.Name
 	}

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -19,11 +19,11 @@ const (
 	evidenceLifetime = 45 * time.Second
 	// maxUnopened limits the databases that a record lists.
 	maxUnopened = 100
-	// maxWeakCommits limits the roles and databases in record.Fitness.WeakCommits.
+	// maxWeakCommits limits the roles and databases in stored.Fitness.WeakCommits.
 	maxWeakCommits = 10
 )
 
-// Evidence schedules the checks of a pg.FitnessChecker, and derives record.Member.Fitness from their
+// Evidence schedules the checks of a pg.FitnessChecker, and derives stored.Member.Fitness from their
 // results. A failure counts only if two consecutive checks find it. That ignores a slow login, and gives
 // the other nodes time to test the same database.
 type Evidence struct {
@@ -33,7 +33,7 @@ type Evidence struct {
 
 	last      pg.Fitness
 	completed time.Time // when the last check ended whose result was clear
-	published record.Fitness
+	published stored.Fitness
 }
 
 // Begin reports whether a check should start now, and returns the databases that other nodes could not
@@ -63,7 +63,7 @@ func (e *Evidence) Begin(v View) (suspects []string, due bool) {
 // Complete records the result of a check.
 func (e *Evidence) Complete(v View, found pg.Fitness) {
 	unopened := slices.Sorted(maps.Keys(found.Unopened))
-	next := record.Fitness{
+	next := stored.Fitness{
 		Unopened:   unopened[:min(len(unopened), maxUnopened)],
 		TLS:        found.TLS,
 		Parameters: found.Parameters,
@@ -101,7 +101,7 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 	e.published = next
 }
 
-// collationProblem returns the value of record.Fitness.CollationProblem. A mismatch that the leader has
+// collationProblem returns the value of stored.Fitness.CollationProblem. A mismatch that the leader has
 // too does not count, because no other node would be known to do better.
 func (e *Evidence) collationProblem(v View, found pg.Fitness) string {
 	leader, _ := v.Records.Member(v.leader())
@@ -117,8 +117,8 @@ func (e *Evidence) collationProblem(v View, found pg.Fitness) string {
 	return ""
 }
 
-// Record returns the value of record.Member.Fitness.
-func (e *Evidence) Record(now time.Time) *record.Fitness {
+// Record returns the value of stored.Member.Fitness.
+func (e *Evidence) Record(now time.Time) *stored.Fitness {
 	fitness := e.published
 	fitness.Recent = !e.completed.IsZero() && now.Sub(e.completed) < evidenceLifetime
 	return &fitness
@@ -144,7 +144,7 @@ func (v View) othersOpen(database string) bool {
 		leader, _ := v.Records.Member(v.leader())
 		return leader.Fitness == nil || !slices.Contains(leader.Fitness.Unopened, database)
 	}
-	return slices.ContainsFunc(v.Records.Members, func(h record.Host) bool {
+	return slices.ContainsFunc(v.Records.Members, func(h stored.Host) bool {
 		if h.Name == v.Name || h.Value.Witness {
 			return false
 		}

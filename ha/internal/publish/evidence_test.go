@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -17,9 +18,9 @@ func evidenceView(name string) View {
 	v.Server = pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true}
 	v.Records.Quorum.Value.Primary.Node = "a"
 	for _, node := range []string{"a", "b"} {
-		h := record.Host{
+		h := stored.Host{
 			Name:  node,
-			Value: record.Member{Fitness: &record.Fitness{Recent: true}, TTL: record.Duration(v.Timing.TTL)},
+			Value: stored.Member{Fitness: &stored.Fitness{Recent: true}, TTL: record.Duration(v.Timing.TTL)},
 		}
 		v.Records.Members = append(v.Records.Members, h)
 	}
@@ -31,18 +32,18 @@ func TestFailureNeedsTwoChecks(t *testing.T) {
 	for other, node := range []string{"b", "a"} {
 		var e Evidence
 		v := evidenceView(node)
-		check := func(found pg.Fitness) *record.Fitness {
+		check := func(found pg.Fitness) *stored.Fitness {
 			e.Complete(v, found)
 			return e.Record(v.Now)
 		}
 		broken := pg.Fitness{ConfigProblem: "typo", Unopened: map[string]string{"shop": "damaged"}}
-		require.Equal(t, &record.Fitness{Unopened: []string{"shop"}, CollationsMatch: true}, check(broken))
+		require.Equal(t, &stored.Fitness{Unopened: []string{"shop"}, CollationsMatch: true}, check(broken))
 		second := check(broken)
 		require.Equal(t, "typo", second.ConfigProblem)
 		require.NotEmpty(t, second.DatabaseProblem)
 		v.Records.Members[other].Value.Fitness.Unopened = []string{"shop"}
 		require.Empty(t, check(broken).DatabaseProblem, "the other node cannot open it either")
-		require.Equal(t, &record.Fitness{Recent: true, CollationsMatch: true}, check(pg.Fitness{}))
+		require.Equal(t, &stored.Fitness{Recent: true, CollationsMatch: true}, check(pg.Fitness{}))
 		require.False(t, e.Record(v.Now.Add(evidenceLifetime)).Recent)
 		v.Records.Members[other].Value.Fitness.TLS = true
 		require.Equal(t, node == "b", check(pg.Fitness{}).ConfigProblem != "", "a replica needs TLS if the primary has it")
@@ -69,7 +70,7 @@ func TestCheckSchedule(t *testing.T) {
 	require.False(t, dueAfter(0))
 	v.Server.Generation++
 	require.True(t, dueAfter(0), "a restart")
-	v.Records.Failover.Value.Phase = record.PhaseFencing
+	v.Records.Failover.Value.Phase = stored.PhaseFencing
 	require.False(t, dueAfter(time.Hour))
 }
 
@@ -103,15 +104,15 @@ func TestCollationMismatchCountsOnlyIfTheLeaderHasNone(t *testing.T) {
 	t.Parallel()
 	var e Evidence
 	v := evidenceView("b")
-	isUnfit := func(leader *record.Fitness, miscollated ...string) bool {
+	isUnfit := func(leader *stored.Fitness, miscollated ...string) bool {
 		v.Records.Members[0].Value.Fitness = leader
 		e.Complete(v, pg.Fitness{Miscollated: miscollated})
 		return e.Record(v.Now).CollationProblem != ""
 	}
-	matches := &record.Fitness{Recent: true, CollationsMatch: true}
+	matches := &stored.Fitness{Recent: true, CollationsMatch: true}
 	require.False(t, isUnfit(nil, "shop"))
 	require.True(t, isUnfit(matches, "shop"))
 	require.True(t, isUnfit(nil, "shop"), "the leader has failed")
-	require.False(t, isUnfit(&record.Fitness{Recent: true}, "shop"), "the leader has a mismatch, or runs an earlier release")
+	require.False(t, isUnfit(&stored.Fitness{Recent: true}, "shop"), "the leader has a mismatch, or runs an earlier release")
 	require.False(t, isUnfit(matches))
 }

@@ -7,9 +7,9 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -56,19 +56,19 @@ func (s *State) own(v View, every time.Duration) Plan {
 	keys := v.Records.Keys
 	plan := Plan{Why: why, member: next}
 	plan.Txn.If = []dcs.Guard{v.guard(keys.Member(v.Name))}
-	plan.Txn.Then = []dcs.Op{{Key: keys.Member(v.Name), Value: record.Encode(member), Session: v.Session}}
+	plan.Txn.Then = []dcs.Op{{Key: keys.Member(v.Name), Value: stored.Encode(member), Session: v.Session}}
 	if slices.Contains(v.Records.Removals, v.Name) {
 		plan.Txn.Then = append(plan.Txn.Then, leasing.Deletions(keys.Removed(v.Name))...)
 	}
 	return plan
 }
 
-type memberContent record.Member
+type memberContent stored.Member
 
-func (m memberContent) stable() any { return record.Member(m).Standing() }
+func (m memberContent) stable() any { return stored.Member(m).Standing() }
 
 // member builds the node's member record, without the timestamps.
-func (v View) member() record.Member {
+func (v View) member() stored.Member {
 	m := v.Own
 	server := v.Server
 	m.Role = "replica"
@@ -107,7 +107,7 @@ func (v View) member() record.Member {
 
 // awaited compares the next record with the published one. It describes a change that other nodes
 // are waiting for, or returns "" if there is none.
-func (v View) awaited(next record.Member) string {
+func (v View) awaited(next stored.Member) string {
 	before, there := v.Records.Member(v.Name)
 	isRecorded := v.Records.Quorum.Value.InD(quorum.Member{Node: v.Name, Incarnation: next.Incarnation})
 	for _, news := range []struct {
@@ -145,7 +145,7 @@ func (v View) awaited(next record.Member) string {
 }
 
 // evidenceChanged reports whether the evidence has changed in a way that other nodes wait for.
-func evidenceChanged(before, next *record.Fitness) bool {
+func evidenceChanged(before, next *stored.Fitness) bool {
 	if before == nil || next == nil {
 		return false
 	}
@@ -157,7 +157,7 @@ func evidenceChanged(before, next *record.Fitness) bool {
 
 // guard returns the condition for the next write of members/<host>.
 func (v View) guard(key string) dcs.Guard {
-	for _, known := range [][]record.Host{v.Records.Members, v.Records.Garbled} {
+	for _, known := range [][]stored.Host{v.Records.Members, v.Records.Garbled} {
 		for _, h := range known {
 			if h.Name == v.Name {
 				return h.Guard(key)

@@ -4,12 +4,12 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Pause keeps the `pause` field of `config`, which only Patroni's tools read, consistent with
 // maintenance mode. Only the leader calls it.
-func Pause(now record.Cluster) Plan {
+func Pause(now stored.Cluster) Plan {
 	on := now.ShowsPause()
 	keys := now.Keys
 	if now.Config.Exists() && now.Config.Value.Pause == on {
@@ -26,13 +26,13 @@ func Pause(now record.Cluster) Plan {
 		plan.Why = "there is no record"
 	}
 	plan.Txn.If = []dcs.Guard{now.Config.Guard(keys.Config()), now.Maintenance.Mode.Guard(keys.Maintenance())}
-	plan.Txn.Then = []dcs.Op{{Key: keys.Config(), Value: now.Config.Value.WithPause(on)}}
+	plan.Txn.Then = []dcs.Op{{Key: keys.Config(), Value: stored.EncodeWithPause(now.Config.Value, on)}}
 	return plan
 }
 
 // HidePause removes `pause` from `config` if the leader runs an older release, which can neither
 // read a record with that field nor remove it. Every node calls it.
-func HidePause(now record.Cluster) Plan {
+func HidePause(now stored.Cluster) Plan {
 	leader, there := now.Member(now.Leader.Holder)
 	if !now.Config.Value.Pause || !there || leader.Pause != nil {
 		return Plan{}
@@ -43,7 +43,7 @@ func HidePause(now record.Cluster) Plan {
 // Switchover publishes the scheduled switchover for Patroni's tools. Only the leader calls it. It
 // also removes a request that patronictl writes directly when it cannot reach any node, because no
 // node has validated that request.
-func Switchover(now record.Cluster) Plan {
+func Switchover(now stored.Cluster) Plan {
 	shown := now.PatroniFailover
 	scheduled := now.ShownSwitchover()
 	if shown.Value == scheduled || now.SwitchoverErr != nil {

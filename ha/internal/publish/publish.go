@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -34,10 +34,10 @@ type View struct {
 
 	Name    string
 	Session dcs.SessionID // the session that owns the member record, or "" if there is none
-	Records record.Cluster
+	Records stored.Cluster
 	Server  pg.Status
 	Data    role.Data
-	Own     record.Member // the member record, except for the fields derived from Server and Data
+	Own     stored.Member // the member record, except for the fields derived from Server and Data
 	Slots   []pg.Slot     // the configured permanent slots
 	Leads   bool          // the node is the leader
 	Serves  bool          // the leader's server serves clients although it does not report its status

@@ -5,7 +5,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -21,7 +21,7 @@ type sighting struct {
 
 // note records activity from an observation: an updated member record, or a stream to or from the
 // node. The mere existence of a record does not count, because it outlives its agent by a TTL.
-func (s *sightings) note(records record.Cluster, server pg.Status, self string, now time.Time) {
+func (s *sightings) note(records stored.Cluster, server pg.Status, self string, now time.Time) {
 	if *s == nil {
 		*s = sightings{}
 	}
@@ -42,7 +42,7 @@ func (s *sightings) note(records record.Cluster, server pg.Status, self string, 
 }
 
 // last returns a node's last activity, as seen by this node or as published by an earlier leader.
-func (s sightings) last(node string, published record.NodeStatus) (at time.Time, reason string) {
+func (s sightings) last(node string, published stored.NodeStatus) (at time.Time, reason string) {
 	if own, ok := s[node]; ok && own.at.After(published.Seen) {
 		return own.at.UTC().Truncate(time.Second), own.reason
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/script"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
@@ -31,7 +32,7 @@ type story struct {
 
 	state  publish.State
 	view   publish.View
-	status record.Status // the leader's status
+	status stored.Status // the leader's status
 	writes int
 }
 
@@ -49,11 +50,11 @@ func TestStories(t *testing.T) {
 		s := &story{t: t, cluster: cluster, store: cluster.Client("a"), keys: keys}
 		s.view = publish.View{
 			Now: began, Wall: began, Timing: timing.Timing{}.Defaults(), Name: "a", Data: role.DataPresent,
-			Own: record.Member{Format: record.Format, Incarnation: "1", Pledge: 1, Pause: new(bool)},
+			Own: stored.Member{Format: stored.Format, Incarnation: "1", Pledge: 1, Pause: new(bool)},
 		}
 		s.newSession()
-		s.write(keys.Quorum(), record.Encode(record.Quorum{
-			Format: record.Format, Version: 1, Nonce: "x",
+		s.write(keys.Quorum(), stored.Encode(stored.Quorum{
+			Format: stored.Format, Version: 1, Nonce: "x",
 			Mode: quorum.ModeQuorum, K: 1, Primary: quorum.Member{Node: "b", Incarnation: "1"}, Members: []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "c", Incarnation: "1"}},
 		}))
 		s.follows()
@@ -77,7 +78,7 @@ func (s *story) follows() {
 // leads makes node a the leader, with nodes b and c streaming and caught up.
 func (s *story) leads() {
 	s.view.Leads, s.view.Own.Follows = true, ""
-	s.status = record.Status{Term: 2, Gate: "open", Spared: map[string]string{}}
+	s.status = stored.Status{Term: 2, Gate: "open", Spared: map[string]string{}}
 	at := pg.LSN(100 << 20)
 	s.view.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 1, Flushed: at, GateOpen: true}
 	for _, node := range []string{"b", "c"} {
@@ -216,7 +217,7 @@ func (s *story) minute(wal string) (string, error) {
 func (s *story) observe() string {
 	kvs, err := s.store.List(s.t.Context(), s.keys.Prefix())
 	require.NoError(s.t, err)
-	s.view.Records = record.Parse(s.keys, kvs)
+	s.view.Records = stored.Parse(s.keys, kvs)
 	require.Empty(s.t, s.view.Records.Errs)
 	output := s.commit(publish.HidePause(s.view.Records)) + s.commit(s.state.Step(s.view))
 	if s.view.Leads {
@@ -256,10 +257,10 @@ func (s *story) commit(plan publish.Plan) string {
 func (s *story) publishedStatus(node string) string {
 	kv, err := s.store.Get(s.t.Context(), s.keys.Status())
 	require.NoError(s.t, err)
-	status, err := record.Decode[record.Status](kv.Key, kv.Value)
+	status, err := stored.Decode[stored.Status](kv.Key, kv.Value)
 	require.NoError(s.t, err)
 	if _, there := status.Nodes[node]; !there {
 		return "nothing"
 	}
-	return string(record.Encode(status.Nodes[node]))
+	return string(stored.Encode(status.Nodes[node]))
 }

@@ -3,7 +3,7 @@ package publish
 import (
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // A node that publishes evidence rewrites its record after refreshTTLs, even if nothing has changed. The
@@ -26,7 +26,7 @@ func (u *unchanged) note(value uint64, now time.Time) time.Duration {
 	return now.Sub(u.since)
 }
 
-// staleRecords returns the value of record.Member.StaleRecords. It observes revisions, because the
+// staleRecords returns the value of stored.Member.StaleRecords. It observes revisions, because the
 // clocks of the nodes need not agree.
 func (s *State) staleRecords(v View) (nodes []string) {
 	before := s.revisions
@@ -45,11 +45,11 @@ func (s *State) staleRecords(v View) (nodes []string) {
 }
 
 // needsRefresh reports whether the node's record must be written to keep it from becoming stale.
-func (s *State) needsRefresh(v View, member record.Member) bool {
+func (s *State) needsRefresh(v View, member stored.Member) bool {
 	return member.Fitness != nil && v.Now.Sub(s.member.at) >= refreshTTLs*v.Timing.TTL
 }
 
-// commitBlocked returns the value of record.Member.CommitBlocked. Clients with a timeout abandon their
+// commitBlocked returns the value of stored.Member.CommitBlocked. Clients with a timeout abandon their
 // commits, so shorter waits count too while no standby replays anything.
 func (s *State) commitBlocked(v View) bool {
 	waited := s.waitingCommit.note(v.Server.WaitingCommit, v.Now)

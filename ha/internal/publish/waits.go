@@ -5,7 +5,7 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // waits records when this node entered its current state and reason for waiting.
@@ -16,7 +16,7 @@ type waits struct {
 
 // since returns when the node entered the state that it is about to publish. The before argument is
 // the last published record, which a previous agent may have written.
-func (w *waits) since(before, next record.Member, now time.Time) time.Time {
+func (w *waits) since(before, next stored.Member, now time.Time) time.Time {
 	why := WithoutNumbers(next.Why)
 	if !w.at.IsZero() && w.state == next.State && w.why == why {
 		return w.at

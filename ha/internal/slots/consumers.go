@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -79,7 +80,7 @@ func isFailover(slot pg.LogicalSlot) bool { return slot.Failover }
 // awaitsSlot reports whether this standby, or a standby of this primary, lacks a failover slot.
 func (v View) awaitsSlot() bool {
 	if v.Server.IsPrimary() {
-		return slices.ContainsFunc(v.Records.Members, func(h record.Host) bool {
+		return slices.ContainsFunc(v.Records.Members, func(h stored.Host) bool {
 			return h.Value.Follows == v.Name && !h.Value.Witness && len(v.Server.Logical.Lacking(h.Value.SyncedSlots)) > 0
 		})
 	}

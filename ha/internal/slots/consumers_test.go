@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/slots"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -24,7 +25,7 @@ func TestConsumerPlans(t *testing.T) {
 	primary := func(synced ...string) change {
 		return func(v *slots.View) {
 			v.Server.Role, v.FollowsPrimary = pg.RolePrimary, false
-			v.Records.Members = []record.Host{{Name: "b", Rec: record.Rec[record.Member]{Value: record.Member{Follows: "a", SyncedSlots: synced}}}}
+			v.Records.Members = []stored.Host{{Name: "b", Rec: record.Rec[stored.Member]{Value: stored.Member{Follows: "a", SyncedSlots: synced}}}}
 		}
 	}
 	switchover := func(v *slots.View) { v.Records.SwitchoverState.Value = record.SwitchoverPreparing }
@@ -67,22 +68,22 @@ func TestLogicalSlotIsCreatedOnce(t *testing.T) {
 	with := without
 	with.Logical.Slots = []pg.LogicalSlot{{Name: "cdc"}}
 	standby := pg.Status{Health: pg.HealthAlive, Role: pg.RoleStandby}
-	publish := func(wanted []pg.Slot, last record.Status, server pg.Status) record.Status {
-		return record.Status{CreatedSlots: slots.Created(wanted, last, server)}
+	publish := func(wanted []pg.Slot, last stored.Status, server pg.Status) stored.Status {
+		return stored.Status{CreatedSlots: slots.Created(wanted, last, server)}
 	}
-	creates := func(last record.Status) bool {
+	creates := func(last stored.Status) bool {
 		view := slots.View{Name: "a", Server: without, Wanted: cdc}
 		view.Records.Status.Value = last
 		return len(new(slots.State).Step(view).Slots) > 0
 	}
 
-	status := publish(cdc, record.Status{}, without)
+	status := publish(cdc, stored.Status{}, without)
 	require.True(t, creates(status), "a new slot")
 	status = publish(cdc, status, with)
 	require.False(t, creates(status), "after a failover")
 	status = publish(cdc, status, without)
 	require.False(t, creates(status), "after the new primary has published its status")
 	require.True(t, creates(publish(nil, status, without)), "after it was removed from the configuration and added again")
-	require.False(t, creates(record.Status{Logical: with.Logical}), "after a failover from an older version")
-	require.False(t, creates(publish(cdc, record.Status{}, standby)), "after the promotion of a standby cluster")
+	require.False(t, creates(stored.Status{Logical: with.Logical}), "after a failover from an older version")
+	require.False(t, creates(publish(cdc, stored.Status{}, standby)), "after the promotion of a standby cluster")
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -22,7 +23,7 @@ type View struct {
 	Every time.Duration // the interval for advancing slots
 
 	Name    string
-	Records record.Cluster
+	Records stored.Cluster
 	Server  pg.Status
 	Wanted  []pg.Slot // the configured permanent slots
 	// FollowsPrimary is true if the server streams directly from the cluster's primary.
@@ -151,9 +152,9 @@ func (v View) permanentSlots() []pg.Slot {
 	return all
 }
 
-// Created returns the next value of record.Status.CreatedSlots for a leader, given the last status of
+// Created returns the next value of stored.Status.CreatedSlots for a leader, given the last status of
 // any leader. A slot is forgotten when it is removed from the configuration.
-func Created(wanted []pg.Slot, last record.Status, server pg.Status) []string {
+func Created(wanted []pg.Slot, last stored.Status, server pg.Status) []string {
 	var created []string
 	for _, slot := range wanted {
 		existed := slices.Contains(last.CreatedSlots, slot.Name) ||

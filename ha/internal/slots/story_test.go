@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/slots"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/script"
 	"github.com/pghad/pghad/pg"
 )
@@ -62,7 +63,7 @@ func (s *story) execute(words []string) (string, error) {
 	case "holds": // NODE TIMELINE LSN
 		return "", s.holds(words[1], words[2], words[3])
 	case "silent":
-		v.Records.Members = slices.DeleteFunc(v.Records.Members, func(h record.Host) bool { return h.Name == rest })
+		v.Records.Members = slices.DeleteFunc(v.Records.Members, func(h stored.Host) bool { return h.Name == rest })
 	case "recorded": // the members of the quorum
 		v.Records.Quorum.Value.Members = nil
 		for _, node := range words[1:] {
@@ -79,7 +80,7 @@ func (s *story) execute(words []string) (string, error) {
 	case "leader":
 		v.Records.Leader.Holder = rest
 	case "streams": // NODE
-		member := &v.Records.Members[slices.IndexFunc(v.Records.Members, func(h record.Host) bool { return h.Name == rest })].Value
+		member := &v.Records.Members[slices.IndexFunc(v.Records.Members, func(h stored.Host) bool { return h.Name == rest })].Value
 		member.State, member.Incarnation = "streaming", "1"
 	case "loses-wal": // SLOT
 		v.Server.SlotsFrom[rest] = 0
@@ -102,14 +103,14 @@ func (s *story) execute(words []string) (string, error) {
 }
 
 func (s *story) holds(node, timeline, lsn string) error {
-	member := record.Member{}
+	member := stored.Member{}
 	if _, err := fmt.Sscan(timeline, &member.Timeline); err != nil {
 		return err
 	}
 	at, err := pg.ParseLSN(lsn)
 	member.XlogLSN = uint64(at)
-	s.view.Records.Members = slices.DeleteFunc(s.view.Records.Members, func(h record.Host) bool { return h.Name == node })
-	s.view.Records.Members = append(s.view.Records.Members, record.Host{Name: node, Rec: record.Rec[record.Member]{Value: member}})
+	s.view.Records.Members = slices.DeleteFunc(s.view.Records.Members, func(h stored.Host) bool { return h.Name == node })
+	s.view.Records.Members = append(s.view.Records.Members, stored.Host{Name: node, Rec: record.Rec[stored.Member]{Value: member}})
 	return err
 }
 

@@ -7,8 +7,8 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/peer"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
 )
@@ -98,14 +98,14 @@ func (k *Heartbeat) Reclaim(ctx context.Context) error {
 	ctx, cancel := timectx.With(ctx, k.Clock, timeout, "revoking the lease waiver")
 	defer cancel()
 	kv, err := k.Store.Get(ctx, k.Key)
-	var recorded record.Quorum
+	var recorded stored.Quorum
 	if err == nil {
-		recorded, err = record.Decode[record.Quorum](k.Key, kv.Value)
+		recorded, err = stored.Decode[stored.Quorum](k.Key, kv.Value)
 	}
 	if err == nil {
 		_, err = k.Store.Commit(ctx, dcs.Txn{
 			If:   []dcs.Guard{dcs.At(k.Key, kv.Revision), k.Lease.LeaderLock().Guard()},
-			Then: []dcs.Op{{Key: k.Key, Value: record.Encode(recorded.Next(nonce, recorded.Config))}},
+			Then: []dcs.Op{{Key: k.Key, Value: stored.Encode(recorded.Next(nonce, recorded.Config))}},
 		})
 	}
 	if err != nil {

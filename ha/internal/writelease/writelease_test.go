@@ -16,8 +16,8 @@ import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/peer"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -516,8 +516,8 @@ func TestReclaimRewritesTheRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		k := newTestHeartbeat(t)
 		w, store, key := k.Lease, k.Store, k.Key
-		before := record.Quorum{Format: 1, Version: 3, Nonce: "x", Config: w.claims[0]}
-		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Value: record.Encode(before)}}})
+		before := stored.Quorum{Format: 1, Version: 3, Nonce: "x", Config: w.claims[0]}
+		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: key, Value: stored.Encode(before)}}})
 		require.NoError(t, err)
 		read, err := store.Get(t.Context(), key)
 		require.NoError(t, err)
@@ -528,7 +528,7 @@ func TestReclaimRewritesTheRecord(t *testing.T) {
 		require.False(t, w.Waived())
 		late := before.Next("late", before.Config)
 		late.Deposable = true
-		_, err = store.Commit(t.Context(), dcs.Txn{If: []dcs.Guard{dcs.At(key, read.Revision)}, Then: []dcs.Op{{Key: key, Value: record.Encode(late)}}})
+		_, err = store.Commit(t.Context(), dcs.Txn{If: []dcs.Guard{dcs.At(key, read.Revision)}, Then: []dcs.Op{{Key: key, Value: stored.Encode(late)}}})
 		require.ErrorIs(t, err, dcs.ErrConflict, "the delayed waiver must be rejected")
 		require.NoError(t, k.Reclaim(t.Context()), "there is no waiver to revoke")
 
@@ -561,8 +561,8 @@ func TestRequestedReclaimIsRetried(t *testing.T) {
 		w.RequestReclaim()
 		time.Sleep(k.Timing.Silence)
 		require.True(t, w.Waived(), "the revocation fails while there is no record")
-		recorded := record.Quorum{Format: 1, Version: 3, Nonce: "x", Config: w.claims[0]}
-		_, err := store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: key, Value: record.Encode(recorded)}}})
+		recorded := stored.Quorum{Format: 1, Version: 3, Nonce: "x", Config: w.claims[0]}
+		_, err := store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: key, Value: stored.Encode(recorded)}}})
 		require.NoError(t, err)
 		time.Sleep(k.Timing.Silence)
 		require.False(t, w.Waived())

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/zones"
 )
 
@@ -21,10 +21,10 @@ type topologyFlags struct {
 }
 
 // nodeRecords reads the records of the local node's cluster.
-func (a *app) nodeRecords(ctx context.Context, place setup.Place) (record.Cluster, error) {
+func (a *app) nodeRecords(ctx context.Context, place setup.Place) (stored.Cluster, error) {
 	c, err := a.open(ctx, clientFlags{file: place.File, output: "table"})
 	if err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
 	defer c.close()
 	return c.records(ctx)
@@ -32,7 +32,7 @@ func (a *app) nodeRecords(ctx context.Context, place setup.Place) (record.Cluste
 
 // apply records the node's kind and zone in the cluster description, and returns the resulting
 // layout. The records are empty if readErr is not nil.
-func (f topologyFlags) apply(cluster *setup.Cluster, node string, now record.Cluster, readErr error) (zones.Layout, error) {
+func (f topologyFlags) apply(cluster *setup.Cluster, node string, now stored.Cluster, readErr error) (zones.Layout, error) {
 	cluster.Learn(now)
 	was := cluster.IsWitness(node)
 	exists := slices.Contains(clusterstate.Nodes(now), node)
@@ -76,7 +76,7 @@ func (f topologyFlags) apply(cluster *setup.Cluster, node string, now record.Clu
 
 // checkNewWitness returns an error unless the cluster is ready for a witness. An older pghad cannot
 // read the quorum record of a cluster with a witness, and would stop taking part in elections.
-func checkNewWitness(now record.Cluster) error {
+func checkNewWitness(now stored.Cluster) error {
 	var servers, down []string
 	for _, node := range clusterstate.Nodes(now) {
 		if clusterstate.IsWitness(now, node) {
@@ -100,7 +100,7 @@ func checkNewWitness(now record.Cluster) error {
 
 // checkWitnessRole returns an error if a running node could not work with the certificate that a
 // witness would get.
-func checkWitnessRole(now record.Cluster) error {
+func checkWitnessRole(now stored.Cluster) error {
 	if outdated := clusterstate.BelowLevel(now); len(outdated) > 0 {
 		return fmt.Errorf("the version of pghad on %s does not support the new certificate of a witness; upgrade and restart pghad there first", listText(outdated))
 	}

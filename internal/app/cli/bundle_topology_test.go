@@ -6,28 +6,28 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestBundleTopology(t *testing.T) {
 	t.Parallel()
-	host := func(name, zone string, witnesses bool) record.Host {
-		h := record.Host{
+	host := func(name, zone string, witnesses bool) stored.Host {
+		h := stored.Host{
 			Name:  name,
-			Value: record.Member{Zone: zone, Witnesses: witnesses, Level: 1, Witness: name == "w"},
+			Value: stored.Member{Zone: zone, Witnesses: witnesses, Level: 1, Witness: name == "w"},
 		}
 		return h
 	}
 	a, b, w := host("a", "east", true), host("b", "west", true), host("w", "third", true)
-	running := func(hosts ...record.Host) record.Cluster { return record.Cluster{Members: hosts} }
+	running := func(hosts ...stored.Host) stored.Cluster { return stored.Cluster{Members: hosts} }
 	down := running(a, b)
-	down.Status.Value.Nodes = map[string]record.NodeStatus{"c": {Zone: "west"}}
+	down.Status.Value.Nodes = map[string]stored.NodeStatus{"c": {Zone: "west"}}
 	witness := topologyFlags{witness: new(true), zone: "third"}
 	for name, tt := range map[string]struct {
 		flags   topologyFlags
 		node    string
-		now     record.Cluster
+		now     stored.Cluster
 		readErr error
 		code    int
 	}{

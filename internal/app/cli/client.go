@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // clientFlags select the cluster and the output format. An empty flag leaves the setting to the
@@ -156,7 +157,7 @@ func (a *app) openOperator(ctx context.Context, flags clientFlags) (*client, *ad
 func (c *client) close() { _ = c.store.Close() } // the result no longer depends on the store
 
 // records reads the cluster's records.
-func (c *client) records(ctx context.Context) (record.Cluster, error) {
+func (c *client) records(ctx context.Context) (stored.Cluster, error) {
 	records, err := stores.ReadFromAnyEndpoint(ctx, c.cfg, c.store)
 	if err != nil {
 		return records, c.storeError(ctx, err)

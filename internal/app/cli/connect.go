@@ -14,11 +14,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // connectFlags select the server to connect to.
@@ -184,9 +184,9 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, ser
 		}
 		// The client finds the primary by itself, so the addresses are all that it needs.
 		a.sayf("warning: using the addresses that this node saw last: %v", err)
-		records = record.Cluster{}
+		records = stored.Cluster{}
 		for _, node := range slices.Sorted(maps.Keys(saved)) {
-			host := record.Host{Name: node}
+			host := stored.Host{Name: node}
 			host.Value.ConnURL = saved[node]
 			records.Members = append(records.Members, host)
 		}
@@ -207,7 +207,7 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, ser
 // chooseServers returns the server of the given node, or all servers if node is empty. The leader
 // is listed first for a read-write session and after the replicas for any other session type. Nodes
 // that are down come last, because each of them can delay a connection by the timeout.
-func chooseServers(records record.Cluster, node, session string) (servers, error) {
+func chooseServers(records stored.Cluster, node, session string) (servers, error) {
 	found := servers{Session: session}
 	if clusterstate.IsWitness(records, node) {
 		return found, fmt.Errorf("%s is a witness and accepts no clients; choose a database server", node)
@@ -235,7 +235,7 @@ func chooseServers(records record.Cluster, node, session string) (servers, error
 		if node != "" && absent.Node != node || clusterstate.IsWitness(records, absent.Node) {
 			continue
 		}
-		if host, port, err := (record.Member{ConnURL: records.Status.Value.Nodes[absent.Node].ConnURL}).Address(); err == nil {
+		if host, port, err := (stored.Member{ConnURL: records.Status.Value.Nodes[absent.Node].ConnURL}).Address(); err == nil {
 			found.Hosts = append(found.Hosts, host)
 			found.Ports = append(found.Ports, port)
 		} else {

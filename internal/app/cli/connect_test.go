@@ -10,18 +10,18 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 func TestChooseServers(t *testing.T) {
 	t.Parallel()
-	var records record.Cluster
+	var records stored.Cluster
 	records.Leader.Holder = "b"
 	for i, name := range []string{"a", "b", "c", "new"} {
-		member := record.Host{Name: name}
+		member := stored.Host{Name: name}
 		if name != "new" { // this node has not published its address yet
 			member.Value.SetAddress("10.0.0."+string(rune('1'+i)), 5432+i)
 		}
@@ -46,12 +46,12 @@ func TestChooseServers(t *testing.T) {
 // last with its recorded address, or else reported as omitted.
 func TestChooseServersIncludesNodesThatAreDown(t *testing.T) {
 	t.Parallel()
-	var up, down record.Member
+	var up, down stored.Member
 	up.SetAddress("10.0.0.2", 5432)
 	down.SetAddress("10.0.0.1", 5433)
-	records := record.Cluster{Members: []record.Host{{Name: "b"}}}
+	records := stored.Cluster{Members: []stored.Host{{Name: "b"}}}
 	records.Members[0].Value = up
-	records.Status.Value.Nodes = map[string]record.NodeStatus{"a": {ConnURL: down.ConnURL}, "b": {}, "old": {}}
+	records.Status.Value.Nodes = map[string]stored.NodeStatus{"a": {ConnURL: down.ConnURL}, "b": {}, "old": {}}
 
 	got, err := chooseServers(records, "", "read-write")
 	require.NoError(t, err)
@@ -65,10 +65,10 @@ func TestChooseServersIncludesNodesThatAreDown(t *testing.T) {
 // down.
 func TestChooseServersOmitsWitnesses(t *testing.T) {
 	t.Parallel()
-	records := record.Cluster{Members: []record.Host{{Name: "a"}, {Name: "up"}}}
+	records := stored.Cluster{Members: []stored.Host{{Name: "a"}, {Name: "up"}}}
 	records.Members[0].Value.SetAddress("10.0.0.1", 5432)
-	records.Members[1].Value = record.Member{Witness: true, ConnURL: "postgres://10.0.0.2:5432/postgres"}
-	records.Status.Value.Nodes = map[string]record.NodeStatus{"down": {Witness: true, ConnURL: "postgres://10.0.0.3:5432/postgres"}}
+	records.Members[1].Value = stored.Member{Witness: true, ConnURL: "postgres://10.0.0.2:5432/postgres"}
+	records.Status.Value.Nodes = map[string]stored.NodeStatus{"down": {Witness: true, ConnURL: "postgres://10.0.0.3:5432/postgres"}}
 
 	got, err := chooseServers(records, "", "any")
 	require.NoError(t, err)

@@ -27,6 +27,7 @@ import (
 	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/redact"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -182,7 +183,7 @@ func (e *configEdit) read(ctx context.Context) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, record.ErrNewer):
+	case errors.Is(err, stored.ErrNewer):
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", err)}
 	case e.flags.replace == "":
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%v; nothing was changed; use --replace to overwrite the whole configuration", err)} //nolint:errorlint // must not be reported as an error in the local configuration

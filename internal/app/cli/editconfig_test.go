@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/cli"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -93,8 +94,8 @@ Warning: in async mode, a failover may lose acknowledged commits.
 	require.EqualValues(t, 3, s.Records().Config.Value.Version)
 
 	s.Put(map[string]any{
-		s.keys.Member("a"): record.Member{Format: 1, Config: &record.ConfigState{Version: 3, Pending: []string{"timing.ttl"}}, Pending: []string{"max_connections"}},
-		s.keys.Member("b"): record.Member{Format: 1, Config: &record.ConfigState{Version: 2, Problem: "version 3: it does\nnot fit"}},
+		s.keys.Member("a"): stored.Member{Format: 1, Config: &record.ConfigState{Version: 3, Pending: []string{"timing.ttl"}}, Pending: []string{"max_connections"}},
+		s.keys.Member("b"): stored.Member{Format: 1, Config: &record.ConfigState{Version: 2, Problem: "version 3: it does\nnot fit"}},
 		s.keys.Member("c"): nil,
 	})
 	got = s.run(t.Context(), "show-config", "--record")
@@ -108,7 +109,7 @@ timing:
   ttl: 20s
 strict: false
 `, regexp.MustCompile(`at [-0-9T:]+Z by [a-z]+@[^ ]+\.`).ReplaceAllString(got.out, "at TIME by jo@HOST."))
-	s.Put(map[string]any{s.keys.Quorum(): record.Quorum{Format: 1, Version: 1, Nonce: "n", Config: quorum.Config{Mode: quorum.ModeAsync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}}})
+	s.Put(map[string]any{s.keys.Quorum(): stored.Quorum{Format: 1, Version: 1, Nonce: "n", Config: quorum.Config{Mode: quorum.ModeAsync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}}})
 	file, env := configFile(t)
 	node := pghadEnv(t.Context(), env, append([]string{"show-config", "-c", file}, s.flags...)...)
 	require.Equal(t, 0, node.code, node.err)
@@ -260,17 +261,17 @@ func TestEditConfigWaits(t *testing.T) {
 	got := s.interruptAt("waiting for a, b, c\n", "edit-config", "--yes", "--set", "strict=false", "--wait")
 	require.Equal(t, 3, got.code)
 	require.Contains(t, got.err, "pghad: interrupted; version 1 was written, but these nodes have not applied it yet: a, b, c\n")
-	state := func(version uint64, problem string) record.Member {
-		return record.Member{Format: 1, Config: &record.ConfigState{Version: version, Problem: problem}}
+	state := func(version uint64, problem string) stored.Member {
+		return stored.Member{Format: 1, Config: &record.ConfigState{Version: version, Problem: problem}}
 	}
-	wait := s.when(func(now record.Cluster) bool { return now.Config.Value.Version == 2 }, func() {
+	wait := s.when(func(now stored.Cluster) bool { return now.Config.Value.Version == 2 }, func() {
 		s.Put(map[string]any{s.keys.Member("a"): state(2, ""), s.keys.Member("b"): state(2, ""), s.keys.Member("c"): state(2, "")})
 	})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true", "--wait")
 	wait()
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, got.out, "the cluster-wide configuration is at version 2\n# node a has applied version 2\n")
-	wait = s.when(func(now record.Cluster) bool { return now.Config.Value.Version == 3 }, func() {
+	wait = s.when(func(now stored.Cluster) bool { return now.Config.Value.Version == 3 }, func() {
 		s.Put(map[string]any{s.keys.Member("a"): state(3, ""), s.keys.Member("b"): state(2, "version 3: no"), s.keys.Member("c"): state(3, "")})
 	})
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=false", "--wait")
@@ -352,8 +353,8 @@ func TestEditConfigReportsAlterSystem(t *testing.T) {
 	got := s.run(t.Context(), "edit-config", "--yes", "--pg", "work_mem=64MB")
 	require.Zero(t, got.code, got.err)
 	s.Put(map[string]any{
-		s.keys.Member("a"): record.Member{Format: 1, Config: applied},
-		s.keys.Member("b"): record.Member{
+		s.keys.Member("a"): stored.Member{Format: 1, Config: applied},
+		s.keys.Member("b"): stored.Member{
 			Format: 1, Config: applied,
 			Warnings:     []string{"low space", "work_mem is overridden"},
 			WarningCodes: []string{"disk_space", "config_differs"},

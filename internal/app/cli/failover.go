@@ -15,10 +15,10 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/manualfailover"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -191,7 +191,7 @@ func (f *failoverRun) progress(p admin.FailoverProgress) {
 		text = "could not read the store: " + p.StoreErr
 	case p.Leader != "":
 		text = p.Leader + " is now the leader"
-	case p.Winner != "" && p.Phase == record.PhaseWon:
+	case p.Winner != "" && p.Phase == stored.PhaseWon:
 		text = p.Winner + " won the election and is about to be promoted"
 	}
 	f.app.sayf("%6.1fs  %s", f.since(), text)
@@ -210,9 +210,9 @@ func (f *failoverRun) confirmWinner(ctx context.Context, preview admin.FailoverP
 	f.announce()
 	switch {
 	case f.shown.Undecided != nil:
-		return f.end(record.Cluster{}, "refused", ExitRefused, fmt.Errorf("no node can be promoted: %w", f.shown.Undecided))
+		return f.end(stored.Cluster{}, "refused", ExitRefused, fmt.Errorf("no node can be promoted: %w", f.shown.Undecided))
 	case f.shown.Override.Lossy && !f.flags.allowLoss:
-		return f.end(record.Cluster{}, "refused", ExitRefused, errors.New(
+		return f.end(stored.Cluster{}, "refused", ExitRefused, errors.New(
 			"no node was promoted, and the election continues; to promote this candidate and accept the data loss shown above, use --allow-data-loss"))
 	}
 	question := fmt.Sprintf("Promote %s?", f.shown.Override.Winner.Node)
@@ -344,7 +344,7 @@ func (f *failoverRun) report(ctx context.Context, result manualfailover.Result, 
 	return f.end(now, outcomeDone, ExitDone, nil)
 }
 
-func (f *failoverRun) end(now record.Cluster, outcome string, code int, err error) error {
+func (f *failoverRun) end(now stored.Cluster, outcome string, code int, err error) error {
 	result := failoverOutcome{
 		Outcome:  outcome,
 		Election: cmp.Or(f.shown.Election, now.Failover.Value.ID, f.awaited),

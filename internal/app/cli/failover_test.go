@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
@@ -16,11 +16,11 @@ func (s *fakeCluster) elect() {
 	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}}
 	s.Put(map[string]any{s.keys.Leader(): nil})
 	s.Put(map[string]any{
-		s.keys.FailoverState(): record.FailoverState{
-			Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseFencing, Electorate: members, Cause: "no-leader", Reason: "there is no leader",
+		s.keys.FailoverState(): stored.FailoverState{
+			Format: 1, ID: 9, Nonce: "nine", Phase: stored.PhaseFencing, Electorate: members, Cause: "no-leader", Reason: "there is no leader",
 			QuorumRevision: uint64(s.Records().Quorum.Revision),
 		},
-		s.keys.Vote(9, "b"): record.Vote{
+		s.keys.Vote(9, "b"): stored.Vote{
 			Format: 1, ID: 9, Nonce: "nine", Member: members[1], Position: pg.Position{Timeline: 4, LSN: 0x5FFF000}, HasPosition: true, MayWin: true,
 		},
 	})
@@ -54,7 +54,7 @@ func TestFailover(t *testing.T) {
 `)
 		require.Contains(t, got.out, `"outcome": "refused"`)
 		require.Contains(t, got.out, `"archive": "unchecked"`)
-		require.Equal(t, record.PhaseFencing, s.Records().Failover.Value.Phase, "nothing was decided")
+		require.Equal(t, stored.PhaseFencing, s.Records().Failover.Value.Phase, "nothing was decided")
 	})
 	t.Run("data loss  allowed", func(t *testing.T) {
 		t.Parallel()
@@ -63,7 +63,7 @@ func TestFailover(t *testing.T) {
 		got := s.run(t.Context(), "failover", "--yes", "--timeout", "300ms", "--allow-data-loss", "--candidate", "b")
 		require.Equal(t, 4, got.code, "no agent is running to take over: %s", got.err)
 		won := s.Records().Failover.Value
-		require.Equal(t, record.PhaseWon, won.Phase)
+		require.Equal(t, stored.PhaseWon, won.Phase)
 		require.Equal(t, "b.1", won.Winner.String())
 		require.Equal(t, uint64(4096), won.Loss.Bytes)
 		require.Equal(t, "a.1", won.Loss.Of.String())
@@ -99,7 +99,7 @@ func TestFailover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "unpromoted")
 		s.elect()
-		unpromoted := func() { s.HandOverWith(record.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}) }
+		unpromoted := func() { s.HandOverWith(stored.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}) }
 		got := s.runAndReact(t.Context(), "election 9 is in progress", unpromoted, "failover", "--yes", "--timeout", "3s")
 		require.Equal(t, 4, got.code, got.err)
 		require.Contains(t, got.err, "b is the leader, but its promotion has not finished")
@@ -109,7 +109,7 @@ func TestFailover(t *testing.T) {
 		s := newFakeCluster(t, server, "noneleft")
 		s.Put(map[string]any{s.keys.Leader(): nil})
 		for name, lsn := range map[string]uint64{"a": 0x5000000, "b": 0x5001000, "c": 0x4000000} {
-			s.Put(map[string]any{s.keys.Member(name): record.Member{
+			s.Put(map[string]any{s.keys.Member(name): stored.Member{
 				Format: 1, Role: "replica", State: "running", Incarnation: "2", Timeline: 4, XlogLSN: lsn, Pledge: 8,
 			}})
 		}
@@ -130,7 +130,7 @@ func TestFailover(t *testing.T) {
 		require.EqualValues(t, 13, now.Quorum.Value.Version)
 		term, ok := now.History.Value.Find(9)
 		require.True(t, ok)
-		require.Equal(t, record.CauseOperator, term.Cause)
+		require.Equal(t, stored.CauseOperator, term.Cause)
 		require.Equal(t, uint64(0x2000000), term.Loss.Bytes)
 	})
 	t.Run("no election is open, and nobody votes", func(t *testing.T) {
@@ -141,7 +141,7 @@ func TestFailover(t *testing.T) {
 		require.Equal(t, 1, got.code, got.err)
 		require.Contains(t, got.err, "no node can be promoted: no voter has a data directory with a valid WAL position")
 		opened := s.Records().Failover.Value
-		require.Equal(t, record.PhaseFencing, opened.Phase)
+		require.Equal(t, stored.PhaseFencing, opened.Phase)
 		require.Equal(t, "operator", opened.Cause)
 	})
 }

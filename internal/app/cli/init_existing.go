@@ -13,12 +13,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/convert"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -293,7 +293,7 @@ func (c *conversion) formStore(ctx context.Context) (ready bool, err error) {
 		return false, err
 	}
 	nodes, commands := remainingJoins(c.request.Cluster, place, initFlags{bundles: c.flags.bundles}, c.request.Self)
-	missing := func(now record.Cluster) (pending []string) {
+	missing := func(now stored.Cluster) (pending []string) {
 		for _, node := range c.others {
 			if _, present := now.Member(node.Name); !present {
 				pending = append(pending, "pghad is not running on "+node.Name)
@@ -325,7 +325,7 @@ func (c *conversion) handOver(ctx context.Context) error {
 }
 
 // missingReplicas describes the nodes that do not stream yet, until commits wait for a replica.
-func (c *conversion) missingReplicas(now record.Cluster) (pending []string) {
+func (c *conversion) missingReplicas(now stored.Cluster) (pending []string) {
 	for _, node := range c.others {
 		switch info, _ := now.Member(node.Name); {
 		case info.Progress != nil:
@@ -343,7 +343,7 @@ func (c *conversion) missingReplicas(now record.Cluster) (pending []string) {
 }
 
 // await reports what is pending until nothing is. It fails if no new status appears for a while.
-func (c *conversion) await(ctx context.Context, pending func(record.Cluster) []string) error {
+func (c *conversion) await(ctx context.Context, pending func(stored.Cluster) []string) error {
 	reported := map[string]bool{}
 	changed := time.Now()
 	for {

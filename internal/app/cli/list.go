@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -132,7 +132,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 }
 
 // missing reports whether the records show that the cluster does not exist.
-func (c *client) missing(records record.Cluster) bool {
+func (c *client) missing(records stored.Cluster) bool {
 	reading := clusterview.NewReading(c.cfg, records)
 	view := clusterview.Build(c.cfg.Namespace, c.cfg.Cluster, reading)
 	return view.Verdict.Code == clusterstate.Missing

@@ -8,10 +8,10 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // refreshMembers updates a cluster description with the current members of the embedded etcd. If
@@ -69,7 +69,7 @@ func (a *app) moveNode(ctx context.Context, place setup.Place, bundle setup.Bund
 
 // checkJoined returns an error unless the node is registered at its configured address, and its
 // member of the embedded etcd, if it needs one, votes. The node may still be cloning its data.
-func checkJoined(ctx context.Context, cfg *config.Config, records record.Cluster) error {
+func checkJoined(ctx context.Context, cfg *config.Config, records stored.Cluster) error {
 	own, _ := records.Member(cfg.Node)
 	if host, _, err := own.Address(); err != nil || cfg.Postgres.ConnectAddress != "" && host != cfg.Postgres.ConnectAddress {
 		return errors.New("this node has not registered its address in the store yet")

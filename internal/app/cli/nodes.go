@@ -14,9 +14,9 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -87,7 +87,7 @@ witness discards its WAL and receives it again.
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
 		RunE: a.onNodes(&flags, func(ctx context.Context, r *nodeRun) error {
-			reinit := func(node record.Host) error { return r.reinit(ctx, node, flags) }
+			reinit := func(node stored.Host) error { return r.reinit(ctx, node, flags) }
 			if err := r.each(ctx, "reinit", newReclone(r.records, r.nodes[0]), reinit); err != nil {
 				return err
 			}
@@ -102,7 +102,7 @@ If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 
 // reinit requests a re-clone. If the node has no room to keep its preserved data, reinit prompts
 // before that data is lost. The --yes option does not answer that question.
-func (r *nodeRun) reinit(ctx context.Context, node record.Host, flags nodeFlags) error {
+func (r *nodeRun) reinit(ctx context.Context, node stored.Host, flags nodeFlags) error {
 	body := map[string]any{"from_leader": flags.leader}
 	err := r.ask(ctx, node, "/reinitialize", body)
 	if status, ok := errors.AsType[*api.StatusError](err); !ok || status.Status != http.StatusInsufficientStorage {
@@ -124,8 +124,8 @@ func (r *nodeRun) reinit(ctx context.Context, node record.Host, flags nodeFlags)
 type nodeRun struct {
 	app     *app
 	client  *client
-	records record.Cluster // as of the start of the command
-	nodes   []record.Host  // replicas first
+	records stored.Cluster // as of the start of the command
+	nodes   []stored.Host  // replicas first
 	send    func(ctx context.Context, peer ha.Peer, method, path string, body, into any) error
 	begun   time.Time
 	stops   map[string]*plannedStop // of an immediate restart
@@ -192,22 +192,22 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 var errNoNodes = errors.New("no nodes match the given filters; nothing was changed")
 
 // withoutWitnesses removes the witnesses from the members. It fails if one of them is named.
-func withoutWitnesses(records record.Cluster, names []string) (record.Cluster, error) {
+func withoutWitnesses(records stored.Cluster, names []string) (stored.Cluster, error) {
 	for _, name := range names {
 		if clusterstate.IsWitness(records, name) {
 			return records, fmt.Errorf("%s is a witness and runs no PostgreSQL server; nothing was changed", name)
 		}
 	}
-	records.Members = slices.DeleteFunc(slices.Clone(records.Members), func(h record.Host) bool { return h.Value.Witness })
+	records.Members = slices.DeleteFunc(slices.Clone(records.Members), func(h stored.Host) bool { return h.Value.Witness })
 	return records, nil
 }
 
 // chooseNodes returns the nodes that match the names and filters, with the leader last.
-func chooseNodes(records record.Cluster, names []string, role string, pending bool) ([]record.Host, error) {
+func chooseNodes(records stored.Cluster, names []string, role string, pending bool) ([]stored.Host, error) {
 	if !slices.Contains([]string{"", "primary", "replica"}, role) {
 		return nil, fmt.Errorf("invalid role %q: expected primary or replica", role)
 	}
-	var chosen, last []record.Host
+	var chosen, last []stored.Host
 	var known []string
 	for _, node := range records.Members {
 		known = append(known, node.Name)
@@ -240,7 +240,7 @@ func chooseNodes(records record.Cluster, names []string, role string, pending bo
 }
 
 // absentNodes returns the nodes of the cluster whose agents are not running.
-func absentNodes(records record.Cluster) (absent []string) {
+func absentNodes(records stored.Cluster) (absent []string) {
 	for name := range records.Status.Value.Nodes {
 		if _, running := records.Member(name); !running {
 			absent = append(absent, name)
@@ -276,11 +276,11 @@ func (r *nodeRun) question(command, leader, at string) string {
 	return fmt.Sprintf("PostgreSQL on %s will be restarted, which terminates its sessions. Continue?", strings.Join(names, ", "))
 }
 
-func (r *nodeRun) ask(ctx context.Context, node record.Host, path string, body any) error {
+func (r *nodeRun) ask(ctx context.Context, node stored.Host, path string, body any) error {
 	return r.request(ctx, node, http.MethodPost, path, body)
 }
 
-func (r *nodeRun) request(ctx context.Context, node record.Host, method, path string, body any) error {
+func (r *nodeRun) request(ctx context.Context, node stored.Host, method, path string, body any) error {
 	if node.Value.APIURL == "" {
 		return fmt.Errorf("%s has no REST API address; set api.listen on that node", node.Name)
 	}
@@ -289,7 +289,7 @@ func (r *nodeRun) request(ctx context.Context, node record.Host, method, path st
 
 // each calls the do function for one node at a time, and waits for that node to return to service
 // before it continues. The clone argument is nil unless the operation is a re-clone.
-func (r *nodeRun) each(ctx context.Context, what string, clone *reclone, do func(record.Host) error) error {
+func (r *nodeRun) each(ctx context.Context, what string, clone *reclone, do func(stored.Host) error) error {
 	for i, node := range r.nodes {
 		r.app.sayf("%6.1fs  %s %s (%d of %d)", time.Since(r.begun).Seconds(), what, node.Name, i+1, len(r.nodes))
 		if err := do(node); err != nil {
@@ -325,7 +325,7 @@ type reclone struct {
 	reported  string // the failure that outcome has returned, which stays published until the next clone starts
 }
 
-func newReclone(records record.Cluster, node record.Host) *reclone {
+func newReclone(records stored.Cluster, node stored.Host) *reclone {
 	recorded := records.Quorum.Value.Config
 	self := quorum.Member{Node: node.Name, Incarnation: node.Value.Incarnation}
 	otherReplicas := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool {
@@ -339,7 +339,7 @@ func newReclone(records record.Cluster, node record.Host) *reclone {
 
 // outcome reports whether a member record describes the new data, or returns the error of the
 // clone. It reports true if c is nil.
-func (c *reclone) outcome(member record.Member) (replaced bool, err error) {
+func (c *reclone) outcome(member stored.Member) (replaced bool, err error) {
 	switch {
 	case c == nil:
 		return true, nil
@@ -356,7 +356,7 @@ func (c *reclone) outcome(member record.Member) (replaced bool, err error) {
 
 // isInService reports whether a node is a primary that accepts clients, or a working replica. The
 // replaced argument is false while a re-clone has not produced the new data.
-func isInService(records record.Cluster, name string, replaced bool) bool {
+func isInService(records stored.Cluster, name string, replaced bool) bool {
 	if records.Leader.Holder == name && records.Status.Value.Gate == "open" {
 		return true
 	}

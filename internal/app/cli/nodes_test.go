@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -14,10 +14,10 @@ import (
 // unknown node is an error.
 func TestChooseNodes(t *testing.T) {
 	t.Parallel()
-	var records record.Cluster
+	var records stored.Cluster
 	records.Leader.Holder = "a"
 	for _, name := range []string{"a", "b", "c"} {
-		node := record.Host{Name: name}
+		node := stored.Host{Name: name}
 		if name != "c" {
 			node.Value.Pending = []string{"max_connections"}
 		}
@@ -55,7 +55,7 @@ func TestChooseNodes(t *testing.T) {
 
 func TestRestartSkipsWitnesses(t *testing.T) {
 	t.Parallel()
-	records := record.Cluster{Members: []record.Host{{Name: "a"}, {Name: "w"}}}
+	records := stored.Cluster{Members: []stored.Host{{Name: "a"}, {Name: "w"}}}
 	records.Members[1].Value.Witness = true
 	servers, err := withoutWitnesses(records, nil)
 	require.NoError(t, err)
@@ -68,24 +68,24 @@ func TestRestartSkipsWitnesses(t *testing.T) {
 // incarnation.
 func TestRecloneOutcome(t *testing.T) {
 	t.Parallel()
-	node := record.Host{Name: "b"}
+	node := stored.Host{Name: "b"}
 	node.Value.Incarnation = "old"
 	for _, tt := range []struct {
 		other    string // the incarnation of the other member
-		member   record.Member
+		member   stored.Member
 		replaced bool
 		err      error
 	}{
-		{other: "1", member: record.Member{Incarnation: "old"}},
-		{other: "1", member: record.Member{Incarnation: "old", CopyFailed: "an earlier attempt"}},
-		{other: "1", member: record.Member{Incarnation: "new", CopyFailed: "no"}, err: errCopyFailed},
-		{other: "1", member: record.Member{Incarnation: "new"}, replaced: true},
-		{other: "1-wal", member: record.Member{Incarnation: "old", Rejoin: "question"}},
-		{other: "1-wal", member: record.Member{Incarnation: "old", Floor: &pg.Position{LSN: 1}}},
-		{other: "1-wal", member: record.Member{Incarnation: "old", Rejoin: "question", CopyFailed: "no"}, err: errCopyFailed},
-		{other: "1-wal", member: record.Member{Incarnation: "old"}, replaced: true},
+		{other: "1", member: stored.Member{Incarnation: "old"}},
+		{other: "1", member: stored.Member{Incarnation: "old", CopyFailed: "an earlier attempt"}},
+		{other: "1", member: stored.Member{Incarnation: "new", CopyFailed: "no"}, err: errCopyFailed},
+		{other: "1", member: stored.Member{Incarnation: "new"}, replaced: true},
+		{other: "1-wal", member: stored.Member{Incarnation: "old", Rejoin: "question"}},
+		{other: "1-wal", member: stored.Member{Incarnation: "old", Floor: &pg.Position{LSN: 1}}},
+		{other: "1-wal", member: stored.Member{Incarnation: "old", Rejoin: "question", CopyFailed: "no"}, err: errCopyFailed},
+		{other: "1-wal", member: stored.Member{Incarnation: "old"}, replaced: true},
 	} {
-		var records record.Cluster
+		var records stored.Cluster
 		records.Quorum.Value.Config = quorum.Config{K: 1, Members: []quorum.Member{{Node: "b", Incarnation: "old"}, {Node: "c", Incarnation: tt.other}}}
 		replaced, err := newReclone(records, node).outcome(tt.member)
 		require.ErrorIs(t, err, tt.err, "%+v", tt)
@@ -95,7 +95,7 @@ func TestRecloneOutcome(t *testing.T) {
 
 func TestDelayedReplicaIsInService(t *testing.T) {
 	t.Parallel()
-	records := record.Cluster{Members: []record.Host{{Name: "b"}}}
+	records := stored.Cluster{Members: []stored.Host{{Name: "b"}}}
 	require.False(t, isInService(records, "b", true))
 	records.Members[0].Value.ReplayDelayed = true
 	require.True(t, isInService(records, "b", true))
@@ -104,9 +104,9 @@ func TestDelayedReplicaIsInService(t *testing.T) {
 
 func TestRestartWarnings(t *testing.T) {
 	t.Parallel()
-	records := record.Cluster{Members: []record.Host{{Name: "db1"}, {Name: "db2"}}}
-	records.Members[0].Value = record.Member{Warnings: []string{"bad key"}, WarningCodes: []string{"cannot_start"}}
-	records.Status.Value.Nodes = map[string]record.NodeStatus{"db1": {}, "db2": {}, "db3": {}}
+	records := stored.Cluster{Members: []stored.Host{{Name: "db1"}, {Name: "db2"}}}
+	records.Members[0].Value = stored.Member{Warnings: []string{"bad key"}, WarningCodes: []string{"cannot_start"}}
+	records.Status.Value.Nodes = map[string]stored.NodeStatus{"db1": {}, "db2": {}, "db3": {}}
 	run := &nodeRun{records: records, nodes: records.Members}
 	warnings := run.restartWarnings()
 	require.Len(t, warnings, 2)

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/cli"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -49,7 +50,7 @@ func newFakeCluster(t *testing.T, server *testbed.EtcdServer, name string) *fake
 
 // when calls the play function in the background once the wanted function returns true for the
 // records.
-func (s *fakeCluster) when(wanted func(record.Cluster) bool, play func()) (wait func()) {
+func (s *fakeCluster) when(wanted func(stored.Cluster) bool, play func()) (wait func()) {
 	ctx, cancel := context.WithTimeout(s.t.Context(), testTimeout)
 	done := make(chan struct{})
 	go func() {
@@ -65,7 +66,7 @@ func (s *fakeCluster) when(wanted func(record.Cluster) bool, play func()) (wait 
 	return func() { <-done }
 }
 
-func scheduled(now record.Cluster) bool {
+func scheduled(now stored.Cluster) bool {
 	return now.SwitchoverState.Value == record.SwitchoverScheduled && !now.SwitchoverLock.Held()
 }
 
@@ -248,7 +249,7 @@ func TestSwitchover(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "replaced")
 		wait := s.when(scheduled, func() {
-			s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{ID: "other"}})
+			s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): stored.Switchover{ID: "other"}})
 		})
 		got := s.run(t.Context(), "switchover", "--yes")
 		wait()
@@ -357,16 +358,16 @@ func TestSwitchoverCancel(t *testing.T) {
 	server := testbed.StartEtcd(t)
 	s := newFakeCluster(t, server, "orders")
 	require.Equal(t, result{1, "", "pghad: cancellation refused: no matching switchover is scheduled or in progress\n"}, s.run(t.Context(), "switchover", "--cancel"))
-	s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
+	s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a", Destination: "b"}})
 	require.Equal(t, result{0, "canceled: the switchover had not started\n", ""}, s.run(t.Context(), "switchover", "--cancel"))
 	require.Equal(t, record.SwitchoverFailed, s.Records().SwitchoverState.Value)
 
-	s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
+	s.Put(map[string]any{s.keys.SwitchoverState(): "scheduled", s.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a", Destination: "b"}})
 	got := s.run(t.Context(), "switchover", "--cancel", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
 	require.Contains(t, got.out, `"outcome": "cancelled"`)
 
-	s.Put(map[string]any{s.keys.SwitchoverState(): "stopping", s.keys.SwitchoverMaster(): record.Switchover{Hostname: "a", Destination: "b"}})
+	s.Put(map[string]any{s.keys.SwitchoverState(): "stopping", s.keys.SwitchoverMaster(): stored.Switchover{Hostname: "a", Destination: "b"}})
 	require.Equal(t, result{1, "", "pghad: cancellation refused: the switchover from a to b is already in phase stopping; only the primary can end it\n"},
 		s.run(t.Context(), "switchover", "--cancel"))
 }
@@ -452,7 +453,7 @@ func TestMaintenance(t *testing.T) {
 	s := newFakeCluster(t, server, "orders")
 	keep := func(keeps bool, nodes ...string) {
 		for _, node := range nodes {
-			s.Put(map[string]any{s.keys.Member(node): record.Member{Format: 1, Incarnation: "1", Maintenance: keeps, Why: "rests"}})
+			s.Put(map[string]any{s.keys.Member(node): stored.Member{Format: 1, Incarnation: "1", Maintenance: keeps, Why: "rests"}})
 		}
 	}
 	s.Put(map[string]any{s.keys.Member("c"): nil})
@@ -469,7 +470,7 @@ func TestMaintenance(t *testing.T) {
 	require.Contains(t, got.err, "pghad: timed out after 1ms; the request remains in effect: ")
 	got = s.interruptAt("waiting for a, b\n", "maintenance", "enable", "--wait")
 	require.Equal(t, result{3, "", "waiting for a, b\npghad: interrupted; the request remains in effect: waiting for a, b\n"}, got)
-	wait := s.when(func(now record.Cluster) bool { return now.Maintenance.On() }, func() { keep(true, "a", "b") })
+	wait := s.when(func(now stored.Cluster) bool { return now.Maintenance.On() }, func() { keep(true, "a", "b") })
 	got = s.run(t.Context(), "maintenance", "enable", "--wait", "-o", "json")
 	wait()
 	require.Equal(t, 0, got.code, got.err)
@@ -487,7 +488,7 @@ func TestMaintenance(t *testing.T) {
 	got = s.run(t.Context(), "maintenance", "disable", "--force", "--yes")
 	require.Equal(t, result{1, "", "pghad: force refused: the agent on a is running and can confirm the end of maintenance; to force it, stop the agent and PostgreSQL there first\n"}, got)
 
-	wait = s.when(func(now record.Cluster) bool { return now.Maintenance.Mode.Value == record.MaintenanceLeaving }, func() {
+	wait = s.when(func(now stored.Cluster) bool { return now.Maintenance.Mode.Value == record.MaintenanceLeaving }, func() {
 		keep(false, "b", "a")
 		s.Put(map[string]any{s.keys.Maintenance(): "", s.keys.MaintenanceTS(): "", s.keys.MaintenanceMaster(): ""})
 	})

@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -17,7 +17,7 @@ func TestRebuildRecords(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "rebuildnot")
 		now := s.Records()
-		said := record.Member{Format: 1, Incarnation: "1", Remembers: &record.Remembered{SystemID: "7301234567890123456", Quorum: now.Quorum.Value}}
+		said := stored.Member{Format: 1, Incarnation: "1", Remembers: &stored.Remembered{SystemID: "7301234567890123456", Quorum: now.Quorum.Value}}
 		s.Put(map[string]any{s.keys.Member("b"): said})
 		got := s.run(t.Context(), "rebuild-records", "--yes")
 		require.Equal(t, 1, got.code)
@@ -27,18 +27,18 @@ func TestRebuildRecords(t *testing.T) {
 		t.Parallel()
 		s := newFakeCluster(t, server, "rebuilt")
 		now := s.Records()
-		kept := &record.Remembered{SystemID: now.Initialize.Value, Term: 8, TermNonce: "eight", Quorum: now.Quorum.Value, History: now.History.Value}
+		kept := &stored.Remembered{SystemID: now.Initialize.Value, Term: 8, TermNonce: "eight", Quorum: now.Quorum.Value, History: now.History.Value}
 		keys := s.keys
 		s.Put(map[string]any{
 			keys.Leader(): nil, keys.Initialize(): nil, keys.Quorum(): nil, keys.FailoverState(): nil, keys.History(): nil,
-			keys.Member("b"): record.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept},
+			keys.Member("b"): stored.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept},
 		})
 		got := s.run(t.Context(), "rebuild-records", "--yes")
 		require.Equal(t, 1, got.code)
 		require.Contains(t, got.err, "1 of quorum a.1 + ANY 1 (b.1, c.1) reported, 3 required; start the agents on a, c")
 		require.False(t, s.Records().Quorum.Exists(), "nothing was written")
 
-		s.Put(map[string]any{keys.Member("c"): record.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept}})
+		s.Put(map[string]any{keys.Member("c"): stored.Member{Format: 1, Incarnation: "1", Timeline: 4, Pledge: 8, Remembers: kept}})
 		got = s.run(t.Context(), "rebuild-records", "--yes", "--without", "a")
 		require.Equal(t, 0, got.code, got.err)
 		require.Equal(t, "records rebuilt: quorum version 1013, term 1009\n", got.out)

@@ -9,7 +9,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestReinitWithoutRoom verifies that --yes alone does not discard preserved data that cannot be kept.
@@ -23,7 +23,7 @@ func TestReinitWithoutRoom(t *testing.T) {
 		discarded = true
 		return nil
 	}}
-	node := record.Host{Name: "b"}
+	node := stored.Host{Name: "b"}
 	node.Value.APIURL = "http://b"
 	require.ErrorContains(t, r.reinit(t.Context(), node, nodeFlags{yes: true}), "--without-copy")
 	require.False(t, discarded)

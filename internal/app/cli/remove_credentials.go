@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // hostCredentials describes the credentials on the host of a node that is being removed.
@@ -23,7 +23,7 @@ type hostCredentials struct {
 
 // credentialsOf infers a node's credentials from the records, and from the configuration of this host.
 // The node must still be in the records, which otherwise do not show whether it is a witness.
-func credentialsOf(cfg *config.Config, now record.Cluster, node string) hostCredentials {
+func credentialsOf(cfg *config.Config, now stored.Cluster, node string) hostCredentials {
 	h := hostCredentials{node: node, revocable: now.Certificates.Exists() || setup.CertificateInUse(cfg) != nil}
 	for _, member := range now.Members {
 		if clusterstate.CertificateOf(member.Value) != nil {

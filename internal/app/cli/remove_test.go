@@ -9,7 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -25,9 +25,9 @@ func TestRemove(t *testing.T) {
 	got := remove("c", "--timeout", "300ms")
 	require.Equal(t, result{3, "", "pghad: timed out after 300ms; the request remains in effect, but c is still in the quorum; the primary reports: nothing\n"}, got)
 
-	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() {
+	wait := s.when(func(now stored.Cluster) bool { return len(now.Removed()) == 1 }, func() {
 		members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
-		s.Put(map[string]any{s.keys.Quorum(): record.Quorum{
+		s.Put(map[string]any{s.keys.Quorum(): stored.Quorum{
 			Format: 1, Version: 13, Nonce: "r", Config: quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1},
 		}})
 	})
@@ -59,11 +59,11 @@ func TestRemoveWithItsMember(t *testing.T) {
 		for _, node := range nodes {
 			set.Members = append(set.Members, quorum.Member{Node: node, Incarnation: "1"})
 		}
-		return map[string]any{s.keys.Quorum(): record.Quorum{Format: 1, Version: version, Nonce: "r", Config: set}}
+		return map[string]any{s.keys.Quorum(): stored.Quorum{Format: 1, Version: version, Nonce: "r", Config: set}}
 	}
 	s.Put(quorumOf(13, "b", "etcd3"))
 	require.NoError(t, members[2].Stop())
-	wait := s.when(func(now record.Cluster) bool { return len(now.Removed()) == 1 }, func() { s.Put(quorumOf(14, "b")) })
+	wait := s.when(func(now stored.Cluster) bool { return len(now.Removed()) == 1 }, func() { s.Put(quorumOf(14, "b")) })
 	got := s.run(t.Context(), "remove", "--yes", "etcd3")
 	wait()
 	require.Equal(t, result{0, "etcd3 was removed from the quorum; the other nodes will drop their replication slots for it\n", got.err}, got)
@@ -84,8 +84,8 @@ func TestRemoveNextToAWitness(t *testing.T) {
 	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
 	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: quorum.WitnessIncarnation("1")}}
 	s.Put(map[string]any{
-		s.keys.Quorum():    record.Quorum{Version: 12}.Next("r", quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1}),
-		s.keys.Member("c"): record.Member{Format: 1, Incarnation: members[2].Incarnation, Witness: true},
+		s.keys.Quorum():    stored.Quorum{Version: 12}.Next("r", quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1}),
+		s.keys.Member("c"): stored.Member{Format: 1, Incarnation: members[2].Incarnation, Witness: true},
 		s.keys.Member("b"): nil, s.keys.Alive("b"): nil,
 	})
 	got := s.run(t.Context(), "remove", "--yes", "b", "-o", "json")
@@ -101,10 +101,10 @@ func TestRemoveTheCAHost(t *testing.T) {
 	members := []quorum.Member{{Node: "a", Incarnation: "1"}, {Node: "b", Incarnation: "1"}}
 	withCAHosts := func(hosts ...string) {
 		s.Put(map[string]any{
-			s.keys.Certificates(): record.Certificates{Format: 1, CAHosts: hosts},
-			s.keys.Quorum():       record.Quorum{Version: 12}.Next("r", quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1}),
-			s.keys.Status():       record.Status{Format: 1, Leader: "a", Nodes: map[string]record.NodeStatus{"c": {}}},
-			s.keys.Member("c"):    nil, s.keys.Removed("c"): nil, s.keys.Removed("gone"): record.Removal{Format: 1},
+			s.keys.Certificates(): stored.Certificates{Format: 1, CAHosts: hosts},
+			s.keys.Quorum():       stored.Quorum{Version: 12}.Next("r", quorum.Config{Mode: quorum.ModeQuorum, Primary: members[0], Members: members[1:], K: 1}),
+			s.keys.Status():       stored.Status{Format: 1, Leader: "a", Nodes: map[string]stored.NodeStatus{"c": {}}},
+			s.keys.Member("c"):    nil, s.keys.Removed("c"): nil, s.keys.Removed("gone"): stored.Removal{Format: 1},
 		})
 	}
 	remove := func(args ...string) result {

@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -168,8 +169,8 @@ func (a *app) finishReplacement(ctx context.Context, flags replaceFlags, command
 }
 
 // describeDeletion returns a line for each replacement whose previous data --finish deletes.
-func describeDeletion(newest record.Generation) (lines []string) {
-	for _, g := range append([]record.Generation{newest}, clusterview.UnfinishedBefore(newest)...) {
+func describeDeletion(newest stored.Generation) (lines []string) {
+	for _, g := range append([]stored.Generation{newest}, clusterview.UnfinishedBefore(newest)...) {
 		line := fmt.Sprintf("%s (%s)", g.At, g.What)
 		rolledBack := newest.Major < g.Major
 		if g.Cause == record.GenerationUpgraded && !rolledBack {
@@ -182,7 +183,7 @@ func describeDeletion(newest record.Generation) (lines []string) {
 
 // awaitReplacement returns the records once a restore or undo has had time to take effect. That
 // happens some time after the agents have started, which is the step before --finish.
-func (a *app) awaitReplacement(ctx context.Context, c *client) (record.Cluster, error) {
+func (a *app) awaitReplacement(ctx context.Context, c *client) (stored.Cluster, error) {
 	embedded := c.cfg.DCS.Type == config.StoreEmbedded
 	start := time.Now()
 	for first := true; ; first = false {
@@ -210,7 +211,7 @@ func (a *app) awaitReplacement(ctx context.Context, c *client) (record.Cluster, 
 }
 
 // replacementExpected reports whether a cluster may be about to start on replaced data.
-func replacementExpected(records record.Cluster, embedded bool) bool {
+func replacementExpected(records stored.Cluster, embedded bool) bool {
 	g := records.Generation.Value
 	switch {
 	case records.Leader.Held(), records.Follows():

@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -57,7 +57,7 @@ func (o *onlineCommand) showStep(step string) {
 
 // post sends an order to the leader, and shows the steps until the response arrives. It returns the
 // records from before the order.
-func (o *onlineCommand) post(ctx context.Context, path string, order, response any) (record.Cluster, error) {
+func (o *onlineCommand) post(ctx context.Context, path string, order, response any) (stored.Cluster, error) {
 	before, err := o.cluster.records(ctx)
 	if err != nil {
 		return before, err
@@ -116,7 +116,7 @@ func (o *onlineCommand) execute(ctx context.Context, path string, order any) err
 }
 
 // replacementOutcome interprets the records after the leader has accepted an order.
-func replacementOutcome(before, now record.Cluster) (step string, done bool, _ error) {
+func replacementOutcome(before, now stored.Cluster) (step string, done bool, _ error) {
 	g := now.Generation.Value
 	old := before.Generation.Value
 	status := now.Status.Value

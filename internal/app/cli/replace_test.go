@@ -9,14 +9,15 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestDescribeDeletion verifies that only an upgrade that is still in effect gets a warning about its
 // rollback, which follows the description in parentheses.
 func TestDescribeDeletion(t *testing.T) {
 	t.Parallel()
-	upgrade := record.Generation{Number: 1, Cause: record.GenerationUpgraded, Major: 17}
-	for warns, newest := range map[bool]record.Generation{
+	upgrade := stored.Generation{Number: 1, Cause: record.GenerationUpgraded, Major: 17}
+	for warns, newest := range map[bool]stored.Generation{
 		true:  {Number: 2, Cause: record.GenerationRestored, Major: 17, Previous: &upgrade},
 		false: {Number: 2, Cause: record.GenerationUndone, Major: 15, Previous: &upgrade},
 	} {
@@ -29,12 +30,12 @@ func TestDescribeDeletion(t *testing.T) {
 
 func TestReplacementExpected(t *testing.T) {
 	t.Parallel()
-	var now record.Cluster
+	var now stored.Cluster
 	require.True(t, replacementExpected(now, true), "the restored node has not reached the embedded store yet")
 	require.False(t, replacementExpected(now, false), "a restore announces itself in an external store")
-	now.Generation.Value = record.Generation{Number: 1}
+	now.Generation.Value = stored.Generation{Number: 1}
 	require.False(t, replacementExpected(now, true), "there is something to finish")
-	now.Generation.Value.Pending = &record.PendingReplacement{Node: "b"}
+	now.Generation.Value.Pending = &stored.PendingReplacement{Node: "b"}
 	require.True(t, replacementExpected(now, false))
 	now.Leader.Holder, now.Leader.Created = "a", 1
 	require.False(t, replacementExpected(now, false), "an online replacement can be pending for hours")
@@ -43,10 +44,10 @@ func TestReplacementExpected(t *testing.T) {
 func TestLostNodesGetNoBundle(t *testing.T) {
 	t.Parallel()
 	cluster := setup.Cluster{Nodes: []setup.Node{{Name: "a"}}, Former: []setup.Node{{Name: "lost"}, {Name: "down"}}}
-	var now record.Cluster
+	var now stored.Cluster
 	now.Quorum.Value.Version = 1
 	now.Quorum.Value.Members = []quorum.Member{{Node: "lost"}, {Node: "down"}}
-	now.Repairs = []record.Repair{{Node: "a", Lost: []string{"lost"}}}
+	now.Repairs = []stored.Repair{{Node: "a", Lost: []string{"lost"}}}
 	require.Equal(t, []string{"lost"}, addMissingNodes(&cluster, now))
 	require.Equal(t, []setup.Node{{Name: "a"}, {Name: "down"}}, cluster.Nodes)
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -43,7 +43,7 @@ pghad list shows scheduled restarts, and --cancel cancels them.`,
 		case flags.at != "":
 			return r.scheduleRestarts(ctx, &flags)
 		}
-		err := r.each(ctx, "restart", nil, func(node record.Host) error {
+		err := r.each(ctx, "restart", nil, func(node stored.Host) error {
 			if node.Name == r.records.Leader.Holder && len(r.nodes) > 1 {
 				r.awaitWarm(ctx)
 			}
@@ -94,8 +94,8 @@ func (r *nodeRun) restartWarnings() (warnings []string) {
 func (r *nodeRun) awaitWarm(ctx context.Context) {
 	for second := range 60 {
 		now, _ := r.client.records(ctx) // The restart does not depend on this.
-		warming := slices.DeleteFunc(now.Members, func(h record.Host) bool { return h.Value.Warm == nil })
-		oneIsWarm := slices.ContainsFunc(warming, func(h record.Host) bool { return !h.Value.Cold() })
+		warming := slices.DeleteFunc(now.Members, func(h stored.Host) bool { return h.Value.Warm == nil })
+		oneIsWarm := slices.ContainsFunc(warming, func(h stored.Host) bool { return !h.Value.Cold() })
 		if len(warming) == 0 || oneIsWarm {
 			return
 		}
@@ -140,7 +140,7 @@ func (r *nodeRun) scheduleRestarts(ctx context.Context, flags *nodeFlags) error 
 
 // cancelRestarts cancels the scheduled restart on each selected node.
 func (r *nodeRun) cancelRestarts(ctx context.Context) error {
-	r.nodes = slices.DeleteFunc(r.nodes, func(node record.Host) bool { return node.Value.ScheduledRestart == nil })
+	r.nodes = slices.DeleteFunc(r.nodes, func(node stored.Host) bool { return node.Value.ScheduledRestart == nil })
 	if len(r.nodes) == 0 {
 		return &outcomeError{code: ExitRefused, err: errors.New("no restart is scheduled; nothing was changed")}
 	}

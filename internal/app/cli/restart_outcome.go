@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -56,7 +57,7 @@ func (r *nodeRun) reportRestart(ctx context.Context, failure error) error {
 
 // refreshPositions replaces the published WAL positions of the primary and of the awaited replicas
 // with those that their agents report now. A cluster with few writes rarely publishes its positions.
-func (r *nodeRun) refreshPositions(ctx context.Context, records *record.Cluster, awaited map[string]time.Time) {
+func (r *nodeRun) refreshPositions(ctx context.Context, records *stored.Cluster, awaited map[string]time.Time) {
 	for i, node := range records.Members {
 		_, isAwaited := awaited[node.Name]
 		isPrimary := node.Name == records.Status.Value.Leader
@@ -85,7 +86,7 @@ type walPositions struct {
 	Replayed uint64 `json:"replayed_location"`
 }
 
-func (r *nodeRun) queryPositions(ctx context.Context, node record.Host) (walPositions, error) {
+func (r *nodeRun) queryPositions(ctx context.Context, node stored.Host) (walPositions, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.client.cfg.Timing.Request)
 	defer cancel()
 	var response struct {
@@ -98,12 +99,12 @@ func (r *nodeRun) queryPositions(ctx context.Context, node record.Host) (walPosi
 
 // restartCheck compares a cluster before and after pghad restart.
 type restartCheck struct {
-	before, now record.Cluster
+	before, now stored.Cluster
 	timing      ha.Timing
 	deadline    time.Time
 
 	// first is the first status that the check has read. It may be from before the primary's restart.
-	first *record.Rec[record.Status]
+	first *record.Rec[stored.Status]
 	// mark is a position that the primary has flushed since the restarts, or zero until it is known.
 	mark pg.LSN
 	// replicas maps each replica that has not been confirmed to the time since which it has had the
@@ -113,7 +114,7 @@ type restartCheck struct {
 
 // newRestartCheck returns the check for a restart of the given nodes. A restart of the primary
 // affects every replica.
-func newRestartCheck(before record.Cluster, restarted []string, timing ha.Timing, now time.Time) *restartCheck {
+func newRestartCheck(before stored.Cluster, restarted []string, timing ha.Timing, now time.Time) *restartCheck {
 	c := &restartCheck{before: before, now: before, timing: timing, replicas: map[string]time.Time{}}
 	c.extendDeadline(now)
 	primary := before.Leader.Holder
@@ -133,7 +134,7 @@ func (c *restartCheck) extendDeadline(now time.Time) {
 }
 
 // observe processes the current records.
-func (c *restartCheck) observe(records record.Cluster, now time.Time) {
+func (c *restartCheck) observe(records stored.Cluster, now time.Time) {
 	c.now = records
 	status := records.Status
 	if c.first == nil {

@@ -11,48 +11,48 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // restartedCluster returns the records of a primary a and a replica b that have reached a position.
-func restartedCluster(position pg.LSN) record.Cluster {
-	var c record.Cluster
+func restartedCluster(position pg.LSN) stored.Cluster {
+	var c stored.Cluster
 	c.Leader.Holder = "a"
 	c.Failover.Value.ID = 1
 	c.Status.Revision = dcs.Revision(position)
-	c.Status.Value = record.Status{Leader: "a", Flushed: position, Logical: pg.Logical{Slots: []pg.LogicalSlot{{Name: "cdc"}}}}
-	c.Members = []record.Host{{Name: "a"}, {Name: "b"}}
-	c.Members[1].Value = record.Member{State: "streaming", Received: position, Replayed: position}
+	c.Status.Value = stored.Status{Leader: "a", Flushed: position, Logical: pg.Logical{Slots: []pg.LogicalSlot{{Name: "cdc"}}}}
+	c.Members = []stored.Host{{Name: "a"}, {Name: "b"}}
+	c.Members[1].Value = stored.Member{State: "streaming", Received: position, Replayed: position}
 	return c
 }
 
 func TestRestartCheck(t *testing.T) {
 	t.Parallel()
 	for name, test := range map[string]struct {
-		change    func(*record.Cluster)
+		change    func(*stored.Cluster)
 		harms     int
 		confirmed bool
 	}{
-		"as before":        {change: func(*record.Cluster) {}, confirmed: true},
-		"delayed replica":  {change: func(c *record.Cluster) { c.Members[1].Value.Replayed = 100 }, confirmed: true},
-		"dropped slot":     {change: func(c *record.Cluster) { c.Status.Value.Logical.Slots = nil }, confirmed: true},
-		"invalidated slot": {change: func(c *record.Cluster) { c.Status.Value.Logical.Slots[0].Invalid = true }, harms: 1, confirmed: true},
-		"stale records":    {change: func(c *record.Cluster) { *c = restartedCluster(100) }},
-		"stale replica":    {change: func(c *record.Cluster) { c.Members = restartedCluster(100).Members }},
-		"absent replica":   {change: func(c *record.Cluster) { c.Members = c.Members[:1] }},
-		"delayed replica that cannot stream yet": {confirmed: true, change: func(c *record.Cluster) {
-			c.Members[1].Value = record.Member{State: "running", ReplayDelayed: true}
+		"as before":        {change: func(*stored.Cluster) {}, confirmed: true},
+		"delayed replica":  {change: func(c *stored.Cluster) { c.Members[1].Value.Replayed = 100 }, confirmed: true},
+		"dropped slot":     {change: func(c *stored.Cluster) { c.Status.Value.Logical.Slots = nil }, confirmed: true},
+		"invalidated slot": {change: func(c *stored.Cluster) { c.Status.Value.Logical.Slots[0].Invalid = true }, harms: 1, confirmed: true},
+		"stale records":    {change: func(c *stored.Cluster) { *c = restartedCluster(100) }},
+		"stale replica":    {change: func(c *stored.Cluster) { c.Members = restartedCluster(100).Members }},
+		"absent replica":   {change: func(c *stored.Cluster) { c.Members = c.Members[:1] }},
+		"delayed replica that cannot stream yet": {confirmed: true, change: func(c *stored.Cluster) {
+			c.Members[1].Value = stored.Member{State: "running", ReplayDelayed: true}
 		}},
-		"paused replica": {harms: 1, change: func(c *record.Cluster) {
+		"paused replica": {harms: 1, change: func(c *stored.Cluster) {
 			c.Members[1].Value.Replayed = 100
 			c.Members[1].Value.ReplayStopped = "paused"
 		}},
-		"failover that loses a slot": {harms: 2, confirmed: true, change: func(c *record.Cluster) {
+		"failover that loses a slot": {harms: 2, confirmed: true, change: func(c *stored.Cluster) {
 			c.Leader.Holder = "b"
 			c.Status.Value.Leader = "b"
-			c.History.Value = record.History{{ID: 1, LostSlots: "older"}, {ID: 2, LostSlots: "cdc"}}
+			c.History.Value = stored.History{{ID: 1, LostSlots: "older"}, {ID: 2, LostSlots: "cdc"}}
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {

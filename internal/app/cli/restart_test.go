@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestScheduledRestarts verifies that each node gets the schedule, and that canceling succeeds even
@@ -36,7 +37,7 @@ func TestScheduledRestarts(t *testing.T) {
 	}}
 	due := &record.ScheduledRestart{At: time.Now()}
 	for name, scheduled := range map[string]*record.ScheduledRestart{"b": due, "c": due, "d": nil} {
-		r.nodes = append(r.nodes, record.Host{Name: name, Rec: record.Rec[record.Member]{Value: record.Member{APIURL: "http://" + name, ScheduledRestart: scheduled}}})
+		r.nodes = append(r.nodes, stored.Host{Name: name, Rec: record.Rec[stored.Member]{Value: stored.Member{APIURL: "http://" + name, ScheduledRestart: scheduled}}})
 	}
 	require.NoError(t, r.scheduleRestarts(t.Context(), &flags))
 	require.Len(t, asked, 3)

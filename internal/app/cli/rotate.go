@@ -10,12 +10,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func (a *app) rotate() *cobra.Command {
@@ -218,11 +218,11 @@ func lastKnownPrimary(place setup.Place) string {
 
 // addRecordedNodes adds the nodes in the store to a cluster description that lacks them. It returns
 // the records, which are empty if they cannot be read.
-func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *setup.Cluster) record.Cluster {
+func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *setup.Cluster) stored.Cluster {
 	records, err := a.nodeRecords(ctx, place)
 	if err != nil {
 		a.sayf("warning: could not read the list of nodes from the store, so a node may get no bundle: %v", err)
-		return record.Cluster{}
+		return stored.Cluster{}
 	}
 	cluster.Learn(records)
 	cluster.DropRemoved(records)
@@ -234,13 +234,13 @@ func (a *app) addRecordedNodes(ctx context.Context, place setup.Place, cluster *
 
 // addMissingNodes adds the recorded nodes to the description, except for the lost ones that it
 // returns.
-func addMissingNodes(cluster *setup.Cluster, records record.Cluster) (lost []string) {
+func addMissingNodes(cluster *setup.Cluster, records stored.Cluster) (lost []string) {
 	for _, name := range clusterstate.Nodes(records) {
 		if _, err := cluster.Find(name); err == nil {
 			continue
 		}
 		member, running := records.Member(name)
-		declaresLost := func(r record.Repair) bool { return slices.Contains(r.Lost, name) }
+		declaresLost := func(r stored.Repair) bool { return slices.Contains(r.Lost, name) }
 		// A lost node that has returned or was replaced is a member of the store again, and was found
 		// above.
 		if !running && slices.ContainsFunc(records.Repairs, declaresLost) {

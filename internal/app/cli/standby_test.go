@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -16,18 +16,18 @@ func TestPromoteClusterOutcome(t *testing.T) {
 	server := testbed.StartEtcd(t)
 	for _, tt := range []struct {
 		outcome string
-		term    record.Term
+		term    stored.Term
 		timeout string
 		code    int
 	}{
-		{outcome: "done", term: record.Term{ID: 9, Primary: "b", Timeline: 5}, timeout: "1m", code: 0},
+		{outcome: "done", term: stored.Term{ID: 9, Primary: "b", Timeline: 5}, timeout: "1m", code: 0},
 		// A term with a parent timeline but no switch point is an unfinished promotion.
-		{outcome: "unknown", term: record.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}, timeout: "3s", code: 4},
+		{outcome: "unknown", term: stored.Term{ID: 9, Primary: "b", Timeline: 5, Parent: 4}, timeout: "3s", code: 4},
 	} {
 		t.Run(tt.outcome, func(t *testing.T) {
 			t.Parallel()
 			s := newFakeCluster(t, server, tt.outcome)
-			s.Put(map[string]any{s.keys.History(): record.History{{ID: 8, Primary: "a", Timeline: 4, Cause: record.CausePromoted}}})
+			s.Put(map[string]any{s.keys.History(): stored.History{{ID: 8, Primary: "a", Timeline: 4, Cause: stored.CausePromoted}}})
 			s.elect()
 			got := s.runAndReact(t.Context(), "election 9", func() { s.HandOverWith(tt.term) },
 				"promote-cluster", "--yes", "--timeout", tt.timeout, "-o", "json")

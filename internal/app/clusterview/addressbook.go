@@ -11,11 +11,11 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // addressFile is the file in the state directory that lists the PostgreSQL servers of the cluster,
@@ -38,7 +38,7 @@ type AddressBook struct {
 func NewAddressBook(cfg *config.Config) *AddressBook { return &AddressBook{cfg: cfg} }
 
 // Update saves the addresses in the records if they have changed.
-func (b *AddressBook) Update(records record.Cluster) error {
+func (b *AddressBook) Update(records stored.Cluster) error {
 	urls := map[string]string{}
 	for _, node := range clusterstate.Nodes(records) {
 		if clusterstate.IsWitness(records, node) {
@@ -50,7 +50,7 @@ func (b *AddressBook) Update(records record.Cluster) error {
 	if len(urls) == 0 || maps.Equal(urls, b.saved) {
 		return nil
 	}
-	content := record.Encode(savedAddresses{Cluster: b.cfg.Namespace + "/" + b.cfg.Cluster, URLs: urls})
+	content := stored.Encode(savedAddresses{Cluster: b.cfg.Namespace + "/" + b.cfg.Cluster, URLs: urls})
 	if err := durable.WriteFile(filepath.Join(b.cfg.Postgres.StateDir, addressFile), content); err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -60,7 +61,7 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 
 // withConfigKeys replaces library field names in the nodes' messages with the corresponding
 // configuration keys.
-func withConfigKeys(records record.Cluster) record.Cluster {
+func withConfigKeys(records stored.Cluster) stored.Cluster {
 	records.Members = slices.Clone(records.Members)
 	for i := range records.Members {
 		info := &records.Members[i].Value
@@ -75,7 +76,7 @@ func withConfigKeys(records record.Cluster) record.Cluster {
 
 // problems lists unreadable records, agents that need an operator's attention, the nodes' warnings,
 // and the reader's own findings. The results are never nil.
-func problems(records record.Cluster, own ...pg.Warning) (texts []string, coded []pg.Warning) {
+func problems(records stored.Cluster, own ...pg.Warning) (texts []string, coded []pg.Warning) {
 	if records.Departed != "" { // The nodes' warnings would be about the missing primary.
 		advice := adviceAfterLeave(records)
 		return []string{advice}, warn.UnreadableRecord.Each(advice)
@@ -108,7 +109,7 @@ func problems(records record.Cluster, own ...pg.Warning) (texts []string, coded 
 
 // missingAgents lists the nodes whose servers are streaming from the leader but whose agents are
 // not publishing to the store.
-func missingAgents(records record.Cluster) (texts []string) {
+func missingAgents(records stored.Cluster) (texts []string) {
 	status, ok := clusterstate.LeaderReport(records)
 	if !ok {
 		return nil
@@ -128,7 +129,7 @@ func missingAgents(records record.Cluster) (texts []string) {
 	return texts
 }
 
-func why(records record.Cluster, err error) string {
+func why(records stored.Cluster, err error) string {
 	switch {
 	case records.Departed != "":
 		return "the cluster has ended"
@@ -146,7 +147,7 @@ func why(records record.Cluster, err error) string {
 	return err.Error()
 }
 
-func buildQuorum(records record.Cluster) *Quorum {
+func buildQuorum(records stored.Cluster) *Quorum {
 	recorded := records.Quorum.Value
 	if recorded.Version == 0 || records.Follows() {
 		return nil
@@ -172,7 +173,7 @@ func buildQuorum(records record.Cluster) *Quorum {
 	return q
 }
 
-func buildElection(records record.Cluster) *Election {
+func buildElection(records stored.Cluster) *Election {
 	state := records.Failover.Value
 	if state.ID == 0 {
 		return nil
@@ -206,7 +207,7 @@ func buildElection(records record.Cluster) *Election {
 	return e
 }
 
-func buildSwitchover(records record.Cluster) *Switchover {
+func buildSwitchover(records stored.Cluster) *Switchover {
 	phase := records.SwitchoverState.Value
 	request := records.Switchover.Value
 	if phase == record.SwitchoverNone {
@@ -234,13 +235,13 @@ func buildSwitchover(records record.Cluster) *Switchover {
 }
 
 // termBeganAfter reports whether a term began after a switchover, other than to roll it back.
-func termBeganAfter(history record.History, request record.Switchover) bool {
+func termBeganAfter(history stored.History, request stored.Switchover) bool {
 	if len(history) == 0 {
 		return false
 	}
 	last := history[len(history)-1]
 	if request.Term > 0 {
-		return last.ID > max(request.Term, request.Next) && last.Cause != record.CauseRolledBack
+		return last.ID > max(request.Term, request.Next) && last.Cause != stored.CauseRolledBack
 	}
 	// The switchover never started, so it belongs to no term.
 	started, err := time.Parse(time.RFC3339, last.At)
@@ -254,7 +255,7 @@ func termBeganAfter(history record.History, request record.Switchover) bool {
 	return started.After(requested) && started.After(request.Due)
 }
 
-func buildMaintenance(records record.Cluster) *Maintenance {
+func buildMaintenance(records stored.Cluster) *Maintenance {
 	m := records.Maintenance
 	if !m.On() {
 		return nil
@@ -348,7 +349,7 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 }
 
 // isZoneFull reports whether the quorum has as many nodes of a zone as the layout allows.
-func isZoneFull(records record.Cluster, zone string) bool {
+func isZoneFull(records stored.Cluster, zone string) bool {
 	layout := clusterstate.Layout(records)
 	recorded := records.Quorum.Value
 	members := slices.DeleteFunc(recorded.D(), func(m quorum.Member) bool {
@@ -358,7 +359,7 @@ func isZoneFull(records record.Cluster, zone string) bool {
 }
 
 // addReport adds the leader's information about a node.
-func addReport(n *Node, records record.Cluster) {
+func addReport(n *Node, records stored.Cluster) {
 	if report, ok := clusterstate.LeaderReport(records); ok && !n.Leader {
 		status := report.Nodes[n.Name]
 		n.Sync = status.Sync
@@ -376,7 +377,7 @@ func addReport(n *Node, records record.Cluster) {
 }
 
 // membership returns the quorum membership of the given incarnation of a node.
-func membership(recorded record.Quorum, name, incarnation string) string {
+func membership(recorded stored.Quorum, name, incarnation string) string {
 	if recorded.Version == 0 {
 		return NotCounted
 	}

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
-func buildData(records record.Cluster) *Data {
+func buildData(records stored.Cluster) *Data {
 	g := records.Generation.Value
 	if g.Pending == nil && g.Void == nil && !g.Keeps() {
 		return nil
@@ -40,7 +40,7 @@ func buildData(records record.Cluster) *Data {
 
 // UnfinishedBefore returns the earlier replacements whose previous data is deleted together with
 // that of g, newest first. Finishing a replacement also finishes all earlier ones.
-func UnfinishedBefore(g record.Generation) (earlier []record.Generation) {
+func UnfinishedBefore(g stored.Generation) (earlier []stored.Generation) {
 	for ; g.Keeps() && g.Previous != nil && g.Previous.Keeps(); g = *g.Previous {
 		earlier = append(earlier, *g.Previous)
 	}
@@ -49,13 +49,13 @@ func UnfinishedBefore(g record.Generation) (earlier []record.Generation) {
 
 // UnfinishedByOther returns the newest unfinished replacement that does not belong to the given command,
 // which is "upgrade" or "restore".
-func UnfinishedByOther(newest record.Generation, command string) (record.Generation, bool) {
-	for _, g := range append([]record.Generation{newest}, UnfinishedBefore(newest)...) {
+func UnfinishedByOther(newest stored.Generation, command string) (stored.Generation, bool) {
+	for _, g := range append([]stored.Generation{newest}, UnfinishedBefore(newest)...) {
 		if g.Keeps() && clusterstate.FinishCommand(g) != command {
 			return g, true
 		}
 	}
-	return record.Generation{}, false
+	return stored.Generation{}, false
 }
 
 // dataLines describes the pending replacement, the void replacement and the retained data, as far
@@ -65,7 +65,7 @@ func dataLines(d *Data) (lines []string) {
 		return nil
 	}
 	if d.Pending != "" {
-		pending := record.PendingReplacement{Node: d.PendingNode, What: d.Pending, At: d.PendingSince}
+		pending := stored.PendingReplacement{Node: d.PendingNode, What: d.Pending, At: d.PendingSince}
 		lines = append(lines, clusterstate.DescribePending(pending))
 	}
 	if d.Void != nil {

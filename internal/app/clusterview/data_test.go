@@ -8,19 +8,20 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestData(t *testing.T) {
 	t.Parallel()
-	var now record.Cluster
+	var now stored.Cluster
 	require.Nil(t, buildData(now))
-	now.Generation.Value = record.Generation{
+	now.Generation.Value = stored.Generation{
 		Number: 1, Cause: record.GenerationUpgraded, Node: "a", Keeper: "b", What: "upgrade to 17", At: "2026-05-04T02:00:00Z",
 	}
 	require.Equal(t, "upgrade to 17 (on a at 2026-05-04T02:00:00Z); the previous data is retained (complete copy on b) until you run pghad upgrade --finish", retainedLine(buildData(now)))
 	now.Generation.Value.Finished = "2026-05-09T02:00:00Z"
 	require.Nil(t, buildData(now))
-	now.Generation.Value.Pending = &record.PendingReplacement{Node: "a", What: "upgrade to 18", At: "2026-06-01T02:00:00Z"}
+	now.Generation.Value.Pending = &stored.PendingReplacement{Node: "a", What: "upgrade to 18", At: "2026-06-01T02:00:00Z"}
 	require.Equal(t, "a", buildData(now).PendingNode)
 }
 
@@ -28,8 +29,8 @@ func TestData(t *testing.T) {
 func TestReplacementIsVisible(t *testing.T) {
 	t.Parallel()
 	const what = "restored to name good"
-	for name, g := range map[string]record.Generation{
-		"pending": {Pending: &record.PendingReplacement{Node: "a", What: what}},
+	for name, g := range map[string]stored.Generation{
+		"pending": {Pending: &stored.PendingReplacement{Node: "a", What: what}},
 		"void":    {Void: &record.VoidReplacement{Node: "a", What: what}},
 	} {
 		var reading clusterstate.Reading
@@ -39,7 +40,7 @@ func TestReplacementIsVisible(t *testing.T) {
 		require.NoError(t, WriteTable(&table, view))
 		require.NoError(t, WriteExplanation(&text, explanation))
 		for _, output := range []string{
-			table.String(), text.String(), string(record.Encode(view.Data)), string(record.Encode(explanation.Data)),
+			table.String(), text.String(), string(stored.Encode(view.Data)), string(stored.Encode(explanation.Data)),
 			strings.Join(reading.Judge().Details, "\n"), // used by GET /cluster and the web UI
 		} {
 			require.Equal(t, 1, strings.Count(output, what), "%s: %s", name, output)
@@ -49,22 +50,22 @@ func TestReplacementIsVisible(t *testing.T) {
 
 func TestFinishAdviceAfterUndo(t *testing.T) {
 	t.Parallel()
-	for command, undone := range map[string]record.Generation{
+	for command, undone := range map[string]stored.Generation{
 		"restore": {Number: 1, Cause: record.GenerationRestored, Major: 15},
 		"upgrade": {Number: 1, Cause: record.GenerationUpgraded, Major: 17},
 	} {
-		var now record.Cluster
-		now.Generation.Value = record.Generation{Number: 2, Cause: record.GenerationUndone, Major: 15, Previous: &undone}
+		var now stored.Cluster
+		now.Generation.Value = stored.Generation{Number: 2, Cause: record.GenerationUndone, Major: 15, Previous: &undone}
 		require.Contains(t, retainedLine(buildData(now)), "pghad "+command+" --finish")
 	}
 }
 
 func TestRetainedLineNamesUnfinishedReplacements(t *testing.T) {
 	t.Parallel()
-	finished := record.Generation{Number: 1, What: "first", Finished: "2026-05-04T02:00:00Z"}
-	upgrade := record.Generation{Number: 2, What: "second", Previous: &finished}
-	var now record.Cluster
-	now.Generation.Value = record.Generation{Number: 3, What: "third", Previous: &upgrade}
+	finished := stored.Generation{Number: 1, What: "first", Finished: "2026-05-04T02:00:00Z"}
+	upgrade := stored.Generation{Number: 2, What: "second", Previous: &finished}
+	var now stored.Cluster
+	now.Generation.Value = stored.Generation{Number: 3, What: "third", Previous: &upgrade}
 	line := retainedLine(buildData(now))
 	require.Contains(t, line, "second")
 	require.NotContains(t, line, "first")

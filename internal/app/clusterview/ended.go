@@ -3,8 +3,8 @@ package clusterview
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -21,6 +21,6 @@ func assess(reading clusterstate.Reading) (clusterstate.Verdict, clusterstate.He
 }
 
 // adviceAfterLeave names the exception, because a reset would take the former primary out of service.
-func adviceAfterLeave(records record.Cluster) string {
+func adviceAfterLeave(records stored.Cluster) string {
 	return fmt.Sprintf("the cluster has ended, and %s continues as a plain server; run pghad reset on every node except %[1]s", records.Departed)
 }

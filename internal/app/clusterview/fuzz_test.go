@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // FuzzRecords verifies that arbitrary values under a cluster's keys can be parsed, listed and
@@ -30,8 +31,8 @@ func FuzzRecords(f *testing.F) {
 			n := dcs.Revision(i + 1)
 			kvs = append(kvs, dcs.KV{Key: keys.Prefix() + pair[0], Value: []byte(pair[1]), Created: n, Revision: n, Session: "s"})
 		}
-		record.NewReader(keys).News(kvs)
-		records := clusterstate.Reading{Cluster: record.Parse(keys, kvs)}
+		stored.NewReader(keys).News(kvs)
+		records := clusterstate.Reading{Cluster: stored.Parse(keys, kvs)}
 		view := clusterview.Build("service", "test", records)
 		_, err := json.Marshal(view)
 		require.NoError(t, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -30,7 +31,7 @@ type HistoryTerm struct {
 	// finished.
 	Parent    pg.Timeline  `json:"parent_timeline"`
 	SwitchLSN pg.LSN       `json:"switch_lsn"`
-	Cause     string       `json:"cause"`  // a record.Cause; "" if an older version wrote the entry
+	Cause     string       `json:"cause"`  // a stored.Cause; "" if an older version wrote the entry
 	Loss      *HistoryLoss `json:"loss"`   // null if no acknowledged commit can have been lost
 	Report    *Report      `json:"report"` // null if there was no election or its report has been dropped
 	// Replacement is the record.GenerationCause of a term that started with a data replacement, if
@@ -59,7 +60,7 @@ type HistoryLoss struct {
 }
 
 // BuildHistory creates a History from the records.
-func BuildHistory(namespace, cluster string, records record.Cluster) History {
+func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 	history := History{Namespace: namespace, Cluster: cluster, Terms: []HistoryTerm{}}
 	history.Problems, _ = problems(records)
 	replacements := map[uint64]record.GenerationCause{}
@@ -72,10 +73,10 @@ func BuildHistory(namespace, cluster string, records record.Cluster) History {
 			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: buildReport(t.Report),
 			LostSlots: strings.Fields(strings.ReplaceAll(t.LostSlots, ",", "")),
 		}
-		if t.Cause == record.CauseFailover || t.Cause == record.CauseOperator {
+		if t.Cause == stored.CauseFailover || t.Cause == stored.CauseOperator {
 			term.Unprotected = !t.Protected && (i == 0 || records.History.Value[i-1].Primary != t.Primary)
 		}
-		if t.Cause == record.CauseReplaced {
+		if t.Cause == stored.CauseReplaced {
 			cause := replacements[t.ID]
 			term.Replacement = string(cause)
 			// An upgrade discards no data. If the cause is no longer recorded, only timeline 1
@@ -137,7 +138,7 @@ func WriteHistory(w io.Writer, p History) error {
 	rows := [][]string{{"TERM", "SINCE", "PRIMARY", "TIMELINE", "SWITCH POINT", "CAUSE", "LOSS"}}
 	for i, t := range p.Terms {
 		cause := cmp.Or(t.Replacement, cmp.Or(t.Cause, "unknown"))
-		if t.Cause == string(record.CauseFailover) && i > 0 && p.Terms[i-1].Primary == t.Primary {
+		if t.Cause == string(stored.CauseFailover) && i > 0 && p.Terms[i-1].Primary == t.Primary {
 			cause = "restart" // The same node won the election again.
 		}
 		begins := "-"

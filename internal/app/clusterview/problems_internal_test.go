@@ -5,16 +5,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
 func TestHealthWarningsAreNotRepeated(t *testing.T) {
 	t.Parallel()
-	node := record.Host{Name: "a"}
+	node := stored.Host{Name: "a"}
 	node.Value.Warnings = []string{"invalid file"}
 	node.Value.WarningCodes = []string{string(warn.CannotStart)}
-	_, coded := problems(record.Cluster{Members: []record.Host{node}}, warn.Store.Each("full", "other")...)
+	_, coded := problems(stored.Cluster{Members: []stored.Host{node}}, warn.Store.Each("full", "other")...)
 	require.Equal(t, warn.Store.Each("full", "other"), coded, "the JSON output keeps the problems of the store")
 	require.Equal(t, warn.Store.Each("other"), otherProblems(coded, warn.StoreReadOnly.Each("full")))
 }

@@ -6,16 +6,16 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 )
 
 // NewReading combines the records with the current time and the settings that are needed to
 // determine whether the cluster accepts writes.
-func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading {
+func NewReading(cfg *config.Config, records stored.Cluster) clusterstate.Reading {
 	if set, err := config.DecodeRecord(records.Config.Value); err == nil {
 		if merged, err := cfg.WithRecord(set); err == nil {
 			cfg = merged
@@ -25,7 +25,7 @@ func NewReading(cfg *config.Config, records record.Cluster) clusterstate.Reading
 }
 
 // Inspect is like NewReading, but also checks the store's servers and the local disks.
-func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) clusterstate.Reading {
+func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) clusterstate.Reading {
 	reading := NewReading(cfg, records)
 	reading.Store = inspectMembers(ctx, cfg, store, records)
 	reading.Abandoned = IsAbandoned(ctx, cfg, store)
@@ -56,7 +56,7 @@ func IsAbandoned(ctx context.Context, cfg *config.Config, store dcs.Store) bool 
 }
 
 // Outage returns an error if the cluster accepts no writes, or if a node or store member is down.
-func Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) error {
+func Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) error {
 	reading := Inspect(ctx, cfg, store, records)
 	reading.StoreWarnings = nil // The servers of an external store are no part of the cluster.
 	reading.Probe(ctx, "", Ping)

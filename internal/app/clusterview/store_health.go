@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -80,7 +81,7 @@ func StoreProblems(warnings []pg.Warning, embedded bool) (problems []pg.Warning)
 
 // deniedWrites tests for a command whether etcd lets the local agent write, without changing
 // anything. etcd checks the permissions for a transaction even if its condition fails.
-func deniedWrites(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) []pg.Warning {
+func deniedWrites(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) []pg.Warning {
 	if _, isEtcd := store.(*etcd.Store); !isEtcd {
 		return nil
 	}

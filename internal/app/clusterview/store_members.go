@@ -7,15 +7,15 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // UsesEmbeddedStore reports whether the cluster's store is the embedded etcd. On a host that runs
 // no member, only the records show that.
-func UsesEmbeddedStore(cfg *config.Config, records record.Cluster) bool {
+func UsesEmbeddedStore(cfg *config.Config, records stored.Cluster) bool {
 	if cfg.DCS.Type == config.StoreEmbedded {
 		return true
 	}
@@ -23,7 +23,7 @@ func UsesEmbeddedStore(cfg *config.Config, records record.Cluster) bool {
 }
 
 // InspectEmbeddedStore returns the state of the embedded etcd, or nil for other stores.
-func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records record.Cluster) *clusterstate.EmbeddedStore {
+func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records stored.Cluster) *clusterstate.EmbeddedStore {
 	if !UsesEmbeddedStore(cfg, records) {
 		return nil
 	}
@@ -32,7 +32,7 @@ func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records recor
 
 // inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe
 // the store. It returns nil if that client cannot list the members either.
-func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) *clusterstate.EmbeddedStore {
+func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) *clusterstate.EmbeddedStore {
 	if len(cfg.DCS.Endpoints) > 0 {
 		return InspectEmbeddedStore(ctx, cfg, records)
 	}

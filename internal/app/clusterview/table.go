@@ -9,8 +9,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -209,12 +209,12 @@ func electionLine(e *Election) string {
 
 // electionStatus describes the phase of the election and names its winner.
 func electionStatus(e *Election) string {
-	switch record.Phase(e.Phase) {
-	case record.PhaseFencing:
+	switch stored.Phase(e.Phase) {
+	case stored.PhaseFencing:
 		return "collecting votes"
-	case record.PhaseWon:
+	case stored.PhaseWon:
 		return "won by " + e.Winner + ", promotion pending"
-	case record.PhaseTaken:
+	case stored.PhaseTaken:
 		return "finished, won by " + e.Winner
 	}
 	return e.Phase

@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -125,7 +126,7 @@ func TestOnlyNodesHaveMissingAgents(t *testing.T) {
 	read.Replics.Value.Senders = []pg.Walsender{{Name: "c.2e"}, {Name: "pg_receivewal"}, {Name: "pg_receivewal@15-main.service"}}
 	require.Empty(t, clusterview.Build("service", "orders", read).CodedProblems)
 
-	read.Members = slices.DeleteFunc(read.Members, func(h record.Host) bool { return h.Name == "c" })
+	read.Members = slices.DeleteFunc(read.Members, func(h stored.Host) bool { return h.Name == "c" })
 	problems := clusterview.Build("service", "orders", read).CodedProblems
 	require.Len(t, problems, 1)
 	require.EqualValues(t, warn.NodeDown, problems[0].Code)
@@ -184,7 +185,7 @@ func TestDamagedRecords(t *testing.T) {
 				}
 				kvs = append(kvs, dcs.KV{Key: keys.Prefix() + name, Value: value, Revision: dcs.Revision(i + 1), Created: dcs.Revision(i + 1)})
 			}
-			read := clusterstate.Reading{Cluster: record.Parse(keys, kvs), At: readAt, MaxLag: 1 << 20}
+			read := clusterstate.Reading{Cluster: stored.Parse(keys, kvs), At: readAt, MaxLag: 1 << 20}
 			var text bytes.Buffer
 			require.NoError(t, clusterview.WriteTable(&text, clusterview.Build("service", "orders", read)))
 			why := clusterview.Explain("service", "orders", read)

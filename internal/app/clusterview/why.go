@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Explain creates an Explanation from the records.
@@ -42,13 +42,13 @@ func Explain(namespace, cluster string, reading clusterstate.Reading) Explanatio
 	return e
 }
 
-func buildLock(name string, lock record.Lock) Lock {
+func buildLock(name string, lock stored.Lock) Lock {
 	return Lock{Name: name, Holder: lock.Holder, Session: string(lock.Session), Token: token(lock.Created)}
 }
 
 func token(r dcs.Revision) uint64 { return uint64(r) }
 
-func buildQuorumDetail(records record.Cluster) *QuorumDetail {
+func buildQuorumDetail(records stored.Cluster) *QuorumDetail {
 	q := buildQuorum(records)
 	if q == nil {
 		return nil

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // secretMark is a password that must not appear in any output.
@@ -90,7 +91,7 @@ func FuzzRecord(f *testing.F) {
 	}})
 	require.NoError(f, err)
 	f.Fuzz(func(t *testing.T, data []byte) {
-		stored, err := record.Decode[record.Config]("config", data)
+		stored, err := stored.Decode[record.Config]("config", data)
 		if err != nil {
 			return
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestMerge(t *testing.T) {
@@ -29,7 +30,7 @@ func TestMerge(t *testing.T) {
 	} {
 		after, err := before.Merge("body", []byte(change))
 		require.NoError(t, err, change)
-		require.JSONEq(t, want, string(record.Encode(after.Values())), change)
+		require.JSONEq(t, want, string(stored.Encode(after.Values())), change)
 	}
 	for change, want := range map[string]string{
 		`[1]`:                     "body: is not a JSON object",
@@ -48,5 +49,5 @@ func TestMerge(t *testing.T) {
 	}
 	whole, err := config.RecordOf("body", []byte(`{"postgres":{"parameters":{"jit":"on"}},"postgres.rejoin.attempts":4}`))
 	require.NoError(t, err)
-	require.JSONEq(t, `{"postgres.parameters":{"jit":"on"},"postgres.rejoin.attempts":4}`, string(record.Encode(whole.Values())))
+	require.JSONEq(t, `{"postgres.parameters":{"jit":"on"},"postgres.rejoin.attempts":4}`, string(stored.Encode(whole.Values())))
 }

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"strings"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // FromPatroni translates a configuration change from Patroni's keys, as sent by patronictl and
@@ -37,7 +37,7 @@ func FromPatroni(change map[string]json.RawMessage) map[string]json.RawMessage {
 // inSeconds converts a number of seconds, as used by Patroni, to a duration string.
 func inSeconds(value json.RawMessage) json.RawMessage {
 	if text := strings.Trim(string(value), `" `); text != "" && strings.Trim(text, "0123456789.") == "" {
-		return record.Encode(text + "s")
+		return stored.Encode(text + "s")
 	}
 	return value
 }
@@ -45,9 +45,9 @@ func inSeconds(value json.RawMessage) json.RawMessage {
 func modeOf(value json.RawMessage) json.RawMessage {
 	switch strings.ToLower(strings.Trim(string(value), `" `)) {
 	case "true", "on":
-		return record.Encode("sync")
+		return stored.Encode("sync")
 	case "false", "off":
-		return record.Encode("async")
+		return stored.Encode("async")
 	}
 	return value // "quorum" and null need no translation
 }
@@ -65,7 +65,7 @@ func withRemovals(value json.RawMessage) json.RawMessage {
 			parameters[name] = json.RawMessage("null")
 		}
 	}
-	return record.Encode(parameters)
+	return stored.Encode(parameters)
 }
 
 // fromPostgresql translates Patroni's postgresql section.

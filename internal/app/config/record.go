@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Record is the cluster-wide configuration. It contains values for keys that have [Key.Cluster]
@@ -239,7 +240,7 @@ func (r *Record) Values() map[string]json.RawMessage {
 		if d, ok := held.(*time.Duration); ok {
 			held = d.String()
 		}
-		values[v.key.Name] = record.Encode(held)
+		values[v.key.Name] = stored.Encode(held)
 	}
 	return values
 }

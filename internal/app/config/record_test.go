@@ -31,8 +31,8 @@ func parseRecord(t *testing.T, text string) *config.Record {
 	return r
 }
 
-// stored returns the record after a round trip through the store's encoding.
-func stored(t *testing.T, text string, version uint64) *config.Record {
+// storedConfig returns the record after a round trip through the store's encoding.
+func storedConfig(t *testing.T, text string, version uint64) *config.Record {
 	t.Helper()
 	r, err := config.DecodeRecord(record.Config{Format: 1, Version: version, Nonce: "n", Values: parseRecord(t, text).Values()})
 	require.NoError(t, err)
@@ -46,7 +46,7 @@ func TestRecordRoundTrip(t *testing.T) {
 	require.NoError(t, err)
 	require.JSONEq(t, `{"timing.ttl":"20s","mode":"async","maximum_lag_on_failover":4096,"strict":false,
 		"postgres.parameters":{"Work_Mem":"64MB","max_connections":"50"},"postgres.hba":["host all all all scram-sha-256"]}`, string(data))
-	back := stored(t, fullRecord, 7)
+	back := storedConfig(t, fullRecord, 7)
 	require.EqualValues(t, 7, back.Version())
 	require.Empty(t, config.Changes(edited, back))
 	require.Empty(t, config.Changes(back, parseRecord(t, back.YAML())))
@@ -100,7 +100,7 @@ func TestInvalidRecord(t *testing.T) {
 func TestRecordWins(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, minimal+"  parameters: {work_mem: 4MB, jit: off}\nstrict: true\n", "PGHAD_TIMING_TTL=12s")
-	mixed, err := cfg.WithRecord(stored(t, fullRecord, 3))
+	mixed, err := cfg.WithRecord(storedConfig(t, fullRecord, 3))
 	require.NoError(t, err)
 	require.Equal(t, "async", mixed.Mode)
 	require.False(t, mixed.Strict)
@@ -124,21 +124,21 @@ func TestRecordWins(t *testing.T) {
 func TestRecordConflictsWithNode(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, minimal+"timing: {margin: 3s}\n")
-	_, err := cfg.WithRecord(stored(t, "timing: {ttl: 9s}\n", 3))
+	_, err := cfg.WithRecord(storedConfig(t, "timing: {ttl: 9s}\n", 3))
 	require.ErrorContains(t, err, "margin 3s + 2 × renew 3s = 9s ≥ ttl 9s")
-	_, err = cfg.WithRecord(stored(t, "postgres: {parameters: {listen_addresses: \"*\"}}\n", 3))
+	_, err = cfg.WithRecord(storedConfig(t, "postgres: {parameters: {listen_addresses: \"*\"}}\n", 3))
 	require.ErrorContains(t, err, "cluster-wide configuration, version 3: postgres.parameters: listen_addresses is managed by pghad")
-	_, err = cfg.WithRecord(stored(t, "mode: semi\n", 3))
+	_, err = cfg.WithRecord(storedConfig(t, "mode: semi\n", 3))
 	require.EqualError(t, err, `cluster-wide configuration, version 3: mode: invalid value "semi"; valid values are quorum, sync, async`)
 	client, err := config.Load(config.Options{Client: true, Env: []string{"PGHAD_CLUSTER=x", "PGHAD_DCS_ENDPOINTS=http://127.0.0.1:1"}})
 	require.NoError(t, err)
-	_, err = client.WithRecord(stored(t, "postgres: {hba: [\"a\\nb\"]}\n", 3))
+	_, err = client.WithRecord(storedConfig(t, "postgres: {hba: [\"a\\nb\"]}\n", 3))
 	require.ErrorContains(t, err, "postgres.hba: an entry contains a line break")
 }
 
 func TestEdits(t *testing.T) {
 	t.Parallel()
-	before := stored(t, fullRecord, 3)
+	before := storedConfig(t, fullRecord, 3)
 	edit := func(text string) config.Edit {
 		e, err := config.ParseEdit(text)
 		require.NoError(t, err)

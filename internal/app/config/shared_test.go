@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestAddSettings(t *testing.T) {
@@ -30,7 +30,7 @@ func TestAddSettings(t *testing.T) {
 		require.NoError(t, os.WriteFile(file, []byte(AddSettings(text, settings)), 0o600))
 		cfg, err := Load(Options{File: file, Client: true})
 		require.NoError(t, err, text)
-		require.JSONEq(t, string(record.Encode(settings)), string(record.Encode(cfg.SharedSettings())), text)
+		require.JSONEq(t, string(stored.Encode(settings)), string(stored.Encode(cfg.SharedSettings())), text)
 	}
 }
 
@@ -45,7 +45,7 @@ func TestPatronictlRemovesParameter(t *testing.T) {
 	before, err := ParseRecord("edited", []byte("postgres: {parameters: {work_mem: 8MB, jit: off}}"))
 	require.NoError(t, err)
 	change := FromPatroni(map[string]json.RawMessage{"postgresql": []byte(`{"parameters": {"work_mem": "DEFAULT"}}`)})
-	after, err := before.Merge("edited", record.Encode(change))
+	after, err := before.Merge("edited", stored.Encode(change))
 	require.NoError(t, err)
 	require.Equal(t, []Change{{Key: "postgres.parameters.work_mem", Before: before.shown()["postgres.parameters.work_mem"], Live: true}}, Changes(before, after))
 }

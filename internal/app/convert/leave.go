@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -121,7 +122,7 @@ func (d *departure) inspect(ctx context.Context, cfg *config.Config, store dcs.S
 
 // checkPrimary verifies that this node runs the recorded primary, and notes its identity. Only that
 // server is known to have every acknowledged commit.
-func (j *Journal) checkPrimary(cfg *config.Config, now record.Cluster) error {
+func (j *Journal) checkPrimary(cfg *config.Config, now stored.Cluster) error {
 	disk, err := ha.FileDisk(cfg.Postgres.StateDir)
 	if err != nil {
 		return err

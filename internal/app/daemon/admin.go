@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // initOperator creates the operator through which the node and its API clients change the cluster.
@@ -86,7 +87,7 @@ func recordAfter(now record.Config, body []byte, replace bool) (*config.Record, 
 	const name = "body"
 	var change map[string]json.RawMessage
 	if json.Unmarshal(body, &change) == nil && change != nil {
-		body = record.Encode(config.FromPatroni(change))
+		body = stored.Encode(config.FromPatroni(change))
 	}
 	if replace {
 		return config.RecordOf(name, body)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -18,10 +19,10 @@ func TestConfigurationByRequest(t *testing.T) {
 	now := record.Config{Version: 3, Values: values(t, "mode: async\nstrict: false\n")}
 	after, err := p.rules(now, []byte(`{"strict":null,"timing":{"ttl":"30s"}}`), false)
 	require.NoError(t, err)
-	require.JSONEq(t, `{"mode":"async","timing.ttl":"30s"}`, string(record.Encode(after)))
+	require.JSONEq(t, `{"mode":"async","timing.ttl":"30s"}`, string(stored.Encode(after)))
 	after, err = p.rules(now, []byte(`{"strict":true}`), true)
 	require.NoError(t, err)
-	require.JSONEq(t, `{"strict":true}`, string(record.Encode(after)))
+	require.JSONEq(t, `{"strict":true}`, string(stored.Encode(after)))
 	for body, want := range map[string]string{
 		`{"mode":"fast"}`:                    "mode",
 		`{"timing":{"ttl":"1ms"}}`:           "timing",
@@ -46,10 +47,10 @@ func TestPatroniKeysByRequest(t *testing.T) {
 		"postgresql":{"parameters":{"work_mem":"8MB","jit":null},"pg_hba":["local all all peer"]}}`), false)
 	require.NoError(t, err)
 	require.JSONEq(t, `{"timing.ttl":"30s","timing.observe":"5s","timing.request":"2s","mode":"sync","maximum_lag_on_failover":4096,
-		"postgres.parameters":{"work_mem":"8MB"},"postgres.hba":["local all all peer"]}`, string(record.Encode(after)))
+		"postgres.parameters":{"work_mem":"8MB"},"postgres.hba":["local all all peer"]}`, string(stored.Encode(after)))
 	after, err = p.rules(now, []byte(`{"synchronous_mode":null}`), false)
 	require.NoError(t, err)
-	require.JSONEq(t, `{"postgres.parameters":{"jit":"off"}}`, string(record.Encode(after)))
+	require.JSONEq(t, `{"postgres.parameters":{"jit":"off"}}`, string(stored.Encode(after)))
 }
 
 // TestParametersByRequest verifies that PostgreSQL parameters are validated before they are stored,

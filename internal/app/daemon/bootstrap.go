@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -51,7 +52,7 @@ func revokePermit(ctx context.Context, cfg *config.Config, store dcs.Store, logg
 		return // The names were validated at startup.
 	}
 	for update := range store.Watch(ctx, keys.Initialize()) {
-		if update.Err != nil || !record.Parse(keys, update.KVs).Initialize.Exists() {
+		if update.Err != nil || !stored.Parse(keys, update.KVs).Initialize.Exists() {
 			continue
 		}
 		for _, permit := range permits {

@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -50,7 +50,7 @@ func GiveBack(ctx context.Context, cfg *config.Config, logger *slog.Logger) (run
 }
 
 // deleteRecordsIfLast deletes the cluster's records unless another agent is alive.
-func deleteRecordsIfLast(ctx context.Context, cfg *config.Config, store dcs.Store, now record.Cluster) error {
+func deleteRecordsIfLast(ctx context.Context, cfg *config.Config, store dcs.Store, now stored.Cluster) error {
 	if slices.ContainsFunc(now.Alive, func(node string) bool { return node != cfg.Node }) {
 		return nil
 	}

@@ -14,14 +14,15 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // absent is an address reserved for documentation, which no host has.
 const absent = "192.0.2.1"
 
 // hostRecord returns the member record of a node.
-func hostRecord(name, host, machine string) record.Host {
-	h := record.Host{Name: name}
+func hostRecord(name, host, machine string) stored.Host {
+	h := stored.Host{Name: name}
 	h.Value.SetAddress(host, 5432)
 	if machine != "" {
 		h.Value.Place = machine + ":/data.pghad"
@@ -45,8 +46,8 @@ func TestLoopbackWatch(t *testing.T) {
 	require.NoError(t, watch.check(t.Context(), alone))
 
 	other := hostRecord("b", absent, "db2").Value
-	other.Format = record.Format
-	_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Member("b"), Value: record.Encode(other)}}})
+	other.Format = stored.Format
+	_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Member("b"), Value: stored.Encode(other)}}})
 	require.NoError(t, err)
 	require.NoError(t, watch.check(t.Context(), alone), "the known membership is unchanged")
 	joined := alone

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -38,7 +39,7 @@ func (s *settings) wasEdited(got record.Config) bool {
 // differently.
 func sameValues(a, b map[string]json.RawMessage) bool {
 	var x, y any
-	if json.Unmarshal(record.Encode(a), &x) != nil || json.Unmarshal(record.Encode(b), &y) != nil {
+	if json.Unmarshal(stored.Encode(a), &x) != nil || json.Unmarshal(stored.Encode(b), &y) != nil {
 		return false
 	}
 	return reflect.DeepEqual(x, y)
@@ -73,7 +74,7 @@ func (s *settings) translateEdit(got record.Config) (map[string]json.RawMessage,
 	if err != nil {
 		return nil, err
 	}
-	after, err := before.Merge(editor, record.Encode(config.FromPatroni(got.Patroni)))
+	after, err := before.Merge(editor, stored.Encode(config.FromPatroni(got.Patroni)))
 	if err != nil {
 		return nil, err
 	}

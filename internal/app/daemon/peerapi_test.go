@@ -20,9 +20,9 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -250,7 +250,7 @@ func TestNodeServesAPI(t *testing.T) {
 }
 
 // awaitPublished waits for the node to publish its member record.
-func awaitPublished(t *testing.T, store dcs.Store, ended <-chan error) record.Member {
+func awaitPublished(t *testing.T, store dcs.Store, ended <-chan error) stored.Member {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
 	defer cancel()
@@ -258,7 +258,7 @@ func awaitPublished(t *testing.T, store dcs.Store, ended <-chan error) record.Me
 	for {
 		kv, err := store.Get(ctx, "/service/orders/members/a")
 		if err == nil {
-			var member record.Member
+			var member stored.Member
 			require.NoError(t, json.Unmarshal(kv.Value, &member))
 			return member
 		}

@@ -5,11 +5,11 @@ import (
 	"log/slog"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -20,7 +20,7 @@ func (h replaceHost) Controller(cfg *config.Config, binDir string, logger *slog.
 	return localnode.ControllerConfig(cfg, h.at, binDir, logger)
 }
 
-func (replaceHost) Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) error {
+func (replaceHost) Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) error {
 	return clusterview.Outage(ctx, cfg, store, records)
 }
 

@@ -13,7 +13,6 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/stores"
@@ -21,6 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -126,17 +126,17 @@ func (w *revocationWatch) enforce(ctx context.Context, cfg *config.Config, statu
 }
 
 func saveRevocations(cfg *config.Config, revoked certs.Revocations) error {
-	if err := durable.WriteFile(certs.RevocationsPath(cfg.Postgres.StateDir), record.Encode(revoked)); err != nil {
+	if err := durable.WriteFile(certs.RevocationsPath(cfg.Postgres.StateDir), stored.Encode(revoked)); err != nil {
 		return fmt.Errorf("could not save the revoked certificates: %w", err)
 	}
 	return nil
 }
 
 // share updates the record in the store, unless another agent does so first.
-func (w *revocationWatch) share(ctx context.Context, cfg *config.Config, now record.Cluster) error {
-	stored := now.Certificates.Value
-	wanted := record.Certificates{Format: record.Format, RevokedBefore: w.revoked.Before, CAHosts: clusterstate.CAHosts(now)}
-	upToDate := sameTimes(stored.RevokedBefore, wanted.RevokedBefore) && slices.Equal(stored.CAHosts, wanted.CAHosts)
+func (w *revocationWatch) share(ctx context.Context, cfg *config.Config, now stored.Cluster) error {
+	inStore := now.Certificates.Value
+	wanted := stored.Certificates{Format: stored.Format, RevokedBefore: w.revoked.Before, CAHosts: clusterstate.CAHosts(now)}
+	upToDate := sameTimes(inStore.RevokedBefore, wanted.RevokedBefore) && slices.Equal(inStore.CAHosts, wanted.CAHosts)
 	// A store without a cluster must stay empty until the cluster is created or its records are rebuilt.
 	if upToDate || now.Initialize.Value == "" || now.CertificatesErr != nil {
 		return now.CertificatesErr
@@ -146,7 +146,7 @@ func (w *revocationWatch) share(ctx context.Context, cfg *config.Config, now rec
 	keys := now.Keys
 	_, err := w.store.Commit(ctx, dcs.Txn{
 		If:   []dcs.Guard{now.Certificates.Guard(keys.Certificates()), now.Initialize.Guard(keys.Initialize())},
-		Then: []dcs.Op{{Key: keys.Certificates(), Value: record.Encode(wanted)}},
+		Then: []dcs.Op{{Key: keys.Certificates(), Value: stored.Encode(wanted)}},
 	})
 	if err != nil { // The node reports an unavailable store, and the next step retries.
 		w.logger.DebugContext(ctx, "could not write the revoked certificates to the store", "error", err)
@@ -170,7 +170,7 @@ const certificateSessionsQuery = `SELECT pid, client_dn, client_serial, host(cli
 FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE issuer_dn LIKE '/O=` + certs.Organization + `/%'`
 
 // terminateSessions terminates the sessions that were opened with a certificate that is now revoked.
-func (w *revocationWatch) terminateSessions(ctx context.Context, now record.Cluster) error {
+func (w *revocationWatch) terminateSessions(ctx context.Context, now stored.Cluster) error {
 	ctx, cancel := context.WithTimeout(ctx, sessionCheckInterval)
 	defer cancel()
 	rows, err := w.server.Query(ctx, "", certificateSessionsQuery)
@@ -192,12 +192,12 @@ func (w *revocationWatch) terminateSessions(ctx context.Context, now record.Clus
 
 // isFromOwner reports whether a session comes from the running node that its certificate was issued
 // to. Such a session may continue, so that a renewal interrupts neither replication nor a clone.
-func isFromOwner(ctx context.Context, now record.Cluster, revoked certs.Revocations, subject, from string) bool {
+func isFromOwner(ctx context.Context, now stored.Cluster, revoked certs.Revocations, subject, from string) bool {
 	source, err := netip.ParseAddr(from)
 	if err != nil {
 		return false
 	}
-	return slices.ContainsFunc(now.Members, func(h record.Host) bool {
+	return slices.ContainsFunc(now.Members, func(h stored.Host) bool {
 		host, _, err := h.Value.Address()
 		if err != nil || !revoked.IsSessionOf(h.Name, subject) {
 			return false

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -149,7 +150,7 @@ func (s stubStore) Get(context.Context, string) (dcs.KV, error) {
 	case s.record == nil:
 		return dcs.KV{}, dcs.ErrNotFound
 	}
-	return dcs.KV{Value: record.Encode(s.record), Revision: 1}, nil
+	return dcs.KV{Value: stored.Encode(s.record), Revision: 1}, nil
 }
 
 func TestRecordIsApplied(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
 )
@@ -84,7 +85,7 @@ func TestStoreThatRefusesWrites(t *testing.T) {
 
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	require.NoError(t, err)
-	here := record.Cluster{Keys: keys, Members: []record.Host{{Name: cfg.Node}}}
+	here := stored.Cluster{Keys: keys, Members: []stored.Host{{Name: cfg.Node}}}
 	reader := openStore(t, cfg)
 	inspect := func() []string {
 		return codesOf(clusterview.Inspect(t.Context(), cfg, reader, here).StoreWarnings)

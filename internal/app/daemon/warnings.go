@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
@@ -156,7 +156,7 @@ func watchWarnings(w *watched, logger *slog.Logger) *warningWatch {
 
 // storeServers returns the problems that the store's servers report.
 func (w *watched) storeServers(ctx context.Context) ([]pg.Warning, error) {
-	var records record.Cluster
+	var records stored.Cluster
 	if known := w.settings.status().Records; known != nil {
 		records = *known
 	}

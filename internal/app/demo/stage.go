@@ -11,10 +11,10 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/reaper"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -121,7 +121,7 @@ func (s *stage) view(ctx context.Context) (clusterview.View, error) {
 }
 
 // show builds a view from the records.
-func (s *stage) show(records record.Cluster, err error) (clusterview.View, error) {
+func (s *stage) show(records stored.Cluster, err error) (clusterview.View, error) {
 	if err != nil {
 		return clusterview.View{}, err
 	}

@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -171,7 +171,7 @@ func (a *accessControl) refuse(w http.ResponseWriter, r *http.Request, c *nodeCo
 }
 
 func (a *accessControl) wasDeclaredLost(ctx context.Context, node string) bool {
-	return slices.ContainsFunc(a.records.read(ctx).Repairs, func(r record.Repair) bool { return slices.Contains(r.Lost, node) })
+	return slices.ContainsFunc(a.records.read(ctx).Repairs, func(r stored.Repair) bool { return slices.Contains(r.Lost, node) })
 }
 
 // repairReader answers every read with the records of the repairs.

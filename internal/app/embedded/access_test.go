@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/nodecert"
 )
 
@@ -37,7 +38,7 @@ func TestRevokedCertificates(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*eventTimeout)
 	defer cancel()
 	put := func(key string, value any) {
-		_, err := dcs.Put(ctx, member, key, record.Encode(value))
+		_, err := dcs.Put(ctx, member, key, stored.Encode(value))
 		require.NoError(t, err)
 	}
 	connect := func(n nodecert.Node) *clientv3.Client {
@@ -63,7 +64,7 @@ func TestRevokedCertificates(t *testing.T) {
 
 	t.Log("a revocation in the store also ends an open connection")
 	limit := time.Now().Truncate(time.Second)
-	put(keys.Certificates(), record.Certificates{Format: 1, RevokedBefore: map[string]time.Time{"x": limit}})
+	put(keys.Certificates(), stored.Certificates{Format: 1, RevokedBefore: map[string]time.Time{"x": limit}})
 	require.Eventually(t, func() bool { return isDenied(open.Get(ctx, "/k")) }, eventTimeout, 50*time.Millisecond)
 	require.True(t, isDenied(open.MemberList(ctx)))
 	require.Equal(t, http.StatusUnauthorized, peerStatus(old))
@@ -78,7 +79,7 @@ func TestRevokedCertificates(t *testing.T) {
 	require.Eventually(t, func() bool { return peerStatus(lost) == http.StatusUnauthorized }, eventTimeout, 50*time.Millisecond)
 
 	t.Log("a lost node can read the repairs, and nothing else")
-	put(keys.Repair("1"), record.Repair{Format: 1, Node: "a", Lost: []string{"y"}})
+	put(keys.Repair("1"), stored.Repair{Format: 1, Node: "a", Lost: []string{"y"}})
 	inquirer := connect(lost)
 	require.True(t, isDenied(inquirer.Get(ctx, keys.Prefix(), clientv3.WithPrefix())), "its agent must not see an empty store")
 	require.Eventually(t, func() bool {

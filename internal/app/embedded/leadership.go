@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -73,7 +74,7 @@ func moveLeaderOffPrimary(ctx context.Context, cfg *config.Config, server *etcds
 }
 
 // switchingOver reports whether the primary has started a switchover that has not ended.
-func switchingOver(now record.Cluster) bool {
+func switchingOver(now stored.Cluster) bool {
 	phase := now.SwitchoverState.Value
 	return phase.Open() && phase != record.SwitchoverScheduled
 }
@@ -81,7 +82,7 @@ func switchingOver(now record.Cluster) bool {
 // betterLeaders returns the members to which the etcd leader should transfer its leadership, best
 // first. A witness is the last resort, because its host tends to be small and distant. A leader
 // outside the primary's zone stays where it is, because each transfer interrupts the store.
-func betterLeaders(now record.Cluster, leader string, members []string) []string {
+func betterLeaders(now stored.Cluster, leader string, members []string) []string {
 	const onPrimary, onWitness, inPrimaryZone, elsewhere = 0, 1, 2, 3
 	primary := now.Leader.Holder
 	zoneOf := clusterstate.Zones(now)

@@ -9,25 +9,26 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // localRecords reads the cluster's records from the local member, which may be behind.
 type localRecords struct {
 	server *etcdserver.EtcdServer
-	reader *record.Reader // Without its cache, every read would decode the whole history.
+	reader *stored.Reader // Without its cache, every read would decode the whole history.
 }
 
 func newLocalRecords(cfg *config.Config, server *etcdserver.EtcdServer) localRecords {
 	keys, _ := record.NewKeys(cfg.Namespace, cfg.Cluster) // The configuration has been validated.
-	return localRecords{server: server, reader: record.NewReader(keys)}
+	return localRecords{server: server, reader: stored.NewReader(keys)}
 }
 
 // read returns the records, or none after an error.
-func (l localRecords) read(ctx context.Context) record.Cluster {
+func (l localRecords) read(ctx context.Context) stored.Cluster {
 	prefix := l.reader.Keys().Prefix()
 	found, err := l.server.KV().Range(ctx, []byte(prefix), []byte(prefix+"\xff"), mvcc.RangeOptions{})
 	if err != nil {
-		return record.Cluster{}
+		return stored.Cluster{}
 	}
 	var kvs []dcs.KV
 	for i := range found.KVs {
@@ -46,12 +47,12 @@ func (l localRecords) leader(ctx context.Context) string {
 }
 
 // certificates returns the record of that name, or the zero value after an error.
-func (l localRecords) certificates(ctx context.Context) record.Certificates {
+func (l localRecords) certificates(ctx context.Context) stored.Certificates {
 	key := l.reader.Keys().Certificates()
 	found, err := l.server.KV().Range(ctx, []byte(key), nil, mvcc.RangeOptions{})
 	if err != nil || len(found.KVs) != 1 {
-		return record.Certificates{}
+		return stored.Certificates{}
 	}
-	value, _ := record.Decode[record.Certificates](key, found.KVs[0].Value) // The agent reports the error.
+	value, _ := stored.Decode[stored.Certificates](key, found.KVs[0].Value) // The agent reports the error.
 	return value
 }

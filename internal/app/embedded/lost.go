@@ -30,6 +30,7 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -47,7 +48,7 @@ func NotRunning(ctx context.Context, cfg *config.Config) []string {
 // repairRequest is the content of repairMark. Earlier releases leave that file empty.
 type repairRequest struct {
 	ID     string        `json:"id"`
-	Repair record.Repair `json:"repair"`
+	Repair stored.Repair `json:"repair"`
 }
 
 // requestRepair writes repairMark, with the owner of its directory so that the member can read it.
@@ -57,10 +58,10 @@ func requestRepair(cfg *config.Config, lost []string) error {
 	if err != nil {
 		return err
 	}
-	request := repairRequest{ID: rand.Text(), Repair: record.Repair{
-		Format: record.Format, Node: cfg.Node, PeerURL: cfg.DCS.Embedded.Members[cfg.Node], At: time.Now().UTC(), Lost: lost,
+	request := repairRequest{ID: rand.Text(), Repair: stored.Repair{
+		Format: stored.Format, Node: cfg.Node, PeerURL: cfg.DCS.Embedded.Members[cfg.Node], At: time.Now().UTC(), Lost: lost,
 	}}
-	return durable.WriteFile(filepath.Join(dir, repairMark), record.Encode(request), func(file *os.File) error {
+	return durable.WriteFile(filepath.Join(dir, repairMark), stored.Encode(request), func(file *os.File) error {
 		if owner, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
 			return file.Chown(int(owner.Uid), int(owner.Gid))
 		}
@@ -85,7 +86,7 @@ func recordRepair(ctx context.Context, cfg *config.Config, server *etcdserver.Et
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	_, err = server.Put(ctx, &pb.PutRequest{Key: []byte(keys.Repair(request.ID)), Value: record.Encode(request.Repair)})
+	_, err = server.Put(ctx, &pb.PutRequest{Key: []byte(keys.Repair(request.ID)), Value: stored.Encode(request.Repair)})
 	return err
 }
 
@@ -104,7 +105,7 @@ func Recorded(cfg *config.Config) (nodes []string, known bool) {
 type Report struct {
 	// Repairs is set only while a repair excludes this node from the member's store. It lists all
 	// repairs of that store, oldest first.
-	Repairs []record.Repair
+	Repairs []stored.Repair
 	// Refused is true if the cluster's CA was replaced without this node, and the member either
 	// refuses the node's certificate or reports the node as lost. That report is not authenticated.
 	Refused bool
@@ -151,7 +152,7 @@ func inquire(ctx context.Context, cfg *config.Config, list membershipList, node 
 
 // readExclusion returns the value of Report.Repairs. Both reads are linearizable, so a member that
 // lags cannot miss that this node has joined again.
-func readExclusion(ctx context.Context, cfg *config.Config, client *clientv3.Client, list membershipList) ([]record.Repair, error) {
+func readExclusion(ctx context.Context, cfg *config.Config, client *clientv3.Client, list membershipList) ([]stored.Repair, error) {
 	members, err := client.MemberList(ctx)
 	if err != nil || includesNode(cfg, members.Members) {
 		return nil, err
@@ -159,7 +160,7 @@ func readExclusion(ctx context.Context, cfg *config.Config, client *clientv3.Cli
 	now, err := readRecords(ctx, cfg, client)
 	// A copy of the cluster that was repaired at another address has the same names and certificates.
 	// Its repair must not stop this cluster, even if a recorded member has strayed into its store.
-	excludes := func(r record.Repair) bool {
+	excludes := func(r stored.Repair) bool {
 		return slices.Contains(r.Lost, cfg.Node) && list.Peers[r.Node] == r.PeerURL
 	}
 	if err != nil || !slices.ContainsFunc(now.Repairs, excludes) {
@@ -179,20 +180,20 @@ func includesNode(cfg *config.Config, members []*pb.Member) bool {
 	return slices.ContainsFunc(members, func(m *pb.Member) bool { return slices.Contains(m.PeerURLs, own) })
 }
 
-func readRecords(ctx context.Context, cfg *config.Config, client *clientv3.Client) (record.Cluster, error) {
+func readRecords(ctx context.Context, cfg *config.Config, client *clientv3.Client) (stored.Cluster, error) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
 	response, err := client.Get(ctx, keys.Prefix(), clientv3.WithPrefix())
 	if err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
 	var kvs []dcs.KV
 	for _, kv := range response.Kvs {
 		kvs = append(kvs, toKV(kv))
 	}
-	return record.Parse(keys, kvs), nil
+	return stored.Parse(keys, kvs), nil
 }
 
 func toKV(kv *mvccpb.KeyValue) dcs.KV {
@@ -285,7 +286,7 @@ const lostRetryInterval = 5 * time.Second
 // checkNotLost returns what the member is waiting for if its node was declared lost and cannot
 // rejoin the cluster. The operator will shut down or reset such hosts, so the majority of the
 // repaired store must not depend on them.
-func checkNotLost(ctx context.Context, cfg *config.Config, now record.Cluster) (why string) {
+func checkNotLost(ctx context.Context, cfg *config.Config, now stored.Cluster) (why string) {
 	state := NodeState(cfg)
 	if err := safeguard.JudgeNode(cfg.Node, state, safeguard.Remembered(state), now); errors.Is(err, safeguard.ErrLost) {
 		_ = timectx.Pause(ctx, lostRetryInterval) // The caller notices a cancellation.

@@ -8,9 +8,9 @@ import (
 
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -24,7 +24,7 @@ import (
 const zoneCheckInterval = 3 * time.Second
 
 // IsSurplus reports whether this node must run no member, given the current members.
-func IsSurplus(cfg *config.Config, now record.Cluster, members []Info) bool {
+func IsSurplus(cfg *config.Config, now stored.Cluster, members []Info) bool {
 	return clusterstate.NewVoters(now, namesOf(members)).Surplus(cfg.Node, cfg.Zone)
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -42,7 +43,7 @@ func TestSurplusMemberLeavesAndReturns(t *testing.T) {
 	require.NoError(t, err)
 	register := func(node, zone string) {
 		state := &record.ConfigState{Settings: map[string]string{clusterstate.SettingEmbedded: "true"}}
-		write(t, all[2], keys.Member(node), string(record.Encode(record.Member{Format: record.Format, Zone: zone, Config: state})))
+		write(t, all[2], keys.Member(node), string(stored.Encode(stored.Member{Format: stored.Format, Zone: zone, Config: state})))
 	}
 	for _, cfg := range all {
 		register(cfg.Node, cfg.Node[:1])

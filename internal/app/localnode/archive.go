@@ -6,11 +6,11 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -46,7 +46,7 @@ func isUnusedTimeline(cfg *config.Config, timeline pg.Timeline) bool {
 
 // neverPromoted reports whether a timeline was reserved for a promotion that did not finish. A
 // primary records its switch point when it starts to serve, and archives nothing before then.
-func neverPromoted(history record.History, timeline pg.Timeline) bool {
+func neverPromoted(history stored.History, timeline pg.Timeline) bool {
 	reserved := false
 	for _, term := range history {
 		if term.Timeline != timeline {

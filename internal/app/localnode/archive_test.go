@@ -6,8 +6,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -20,10 +20,10 @@ func TestArchiveTimeoutNeedsEveryNode(t *testing.T) {
 		level   int
 		want    bool
 	}{{true, 0, false}, {false, 0, false}, {true, 1, true}, {false, 0, true}, {true, 0, false}, {false, 1, true}} {
-		records := record.Cluster{Members: []record.Host{{Name: "a"}, {Name: "b"}}}
+		records := stored.Cluster{Members: []stored.Host{{Name: "a"}, {Name: "b"}}}
 		records.Quorum.Revision, records.Members[0].Value.Level, records.Members[1].Value.Level = 1, 1, step.level
 		if !step.running {
-			records.Members, records.Status.Value.Nodes = records.Members[:1], map[string]record.NodeStatus{"b": {Level: step.level}}
+			records.Members, records.Status.Value.Nodes = records.Members[:1], map[string]stored.NodeStatus{"b": {Level: step.level}}
 		}
 		changed, err := UpdateArchiveMark(cfg, ha.NodeStatus{Records: &records})
 		require.NoError(t, err)
@@ -34,7 +34,7 @@ func TestArchiveTimeoutNeedsEveryNode(t *testing.T) {
 
 func TestNeverPromoted(t *testing.T) {
 	t.Parallel()
-	history := record.History{
+	history := stored.History{
 		{ID: 1, Timeline: 1},
 		{ID: 2, Timeline: 2, Parent: 1},                // The winner failed before its promotion.
 		{ID: 3, Timeline: 3, Parent: 1, SwitchAt: 100}, // It served clients.

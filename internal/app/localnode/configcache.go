@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // CachedConfig is the node's local copy of the cluster-wide configuration. The node uses it while
@@ -97,5 +98,5 @@ func (k ConfigCache) load() (CachedConfig, error) {
 
 // Save replaces the file atomically and durably.
 func (k ConfigCache) Save(cached CachedConfig) error {
-	return durable.WriteFile(k.path, append(record.Encode(cached), '\n'))
+	return durable.WriteFile(k.path, append(stored.Encode(cached), '\n'))
 }

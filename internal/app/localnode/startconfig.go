@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // StartConfig is the configuration that a node starts with.
@@ -119,7 +120,7 @@ func readRecord(ctx context.Context, cfg *config.Config, store dcs.Store) (read 
 		return read, nil, fmt.Errorf("could not read %s: %w", keys.Config(), err)
 	}
 	read.Revision = kv.Revision
-	read.Value, recordErr = record.DecodeConfig(keys.Config(), kv.Value)
+	read.Value, recordErr = stored.DecodeConfig(keys.Config(), kv.Value)
 	return read, recordErr, nil
 }
 

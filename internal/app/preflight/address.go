@@ -11,11 +11,11 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // tryToListen verifies that PostgreSQL could listen on its addresses. An address that is not
@@ -105,7 +105,7 @@ func loopbackWarnings(ctx context.Context, cfg *config.Config, at localnode.Addr
 // gets only a warning and keeps running. So that the operator notices such a primary, a node
 // without data, which would have to clone that primary, gets an error. A loopback address of any
 // other node causes a warning.
-func CheckLoopback(ctx context.Context, cfg *config.Config, at localnode.Address, now record.Cluster) (warnings []config.Problem, err error) {
+func CheckLoopback(ctx context.Context, cfg *config.Config, at localnode.Address, now stored.Cluster) (warnings []config.Problem, err error) {
 	const key = "postgres.connect_address"
 	inside := localnode.IsLoopback(ctx, at.Host)
 	primary := now.Quorum.Value.Primary.Node == cfg.Node
@@ -135,7 +135,7 @@ func CheckLoopback(ctx context.Context, cfg *config.Config, at localnode.Address
 
 // isRemote reports whether the node with record h runs on another host. The host argument is the
 // name or address that the node advertises. isRemote returns false if that name cannot be resolved.
-func isRemote(ctx context.Context, h record.Host, host string) bool {
+func isRemote(ctx context.Context, h stored.Host, host string) bool {
 	if localnode.IsLoopback(ctx, host) {
 		machine := nodeHostName(h, "")
 		mine := statedir.HostName()
@@ -157,7 +157,7 @@ func isRemote(ctx context.Context, h record.Host, host string) bool {
 
 // nodeHostName returns the host name in the node's record, or the host argument if the record has
 // none.
-func nodeHostName(h record.Host, host string) string {
+func nodeHostName(h stored.Host, host string) string {
 	if machine, _, ok := strings.Cut(h.Value.Place, ":"); ok {
 		return machine
 	}

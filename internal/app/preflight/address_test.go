@@ -8,10 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -65,29 +65,29 @@ func TestCheckLoopback(t *testing.T) {
 	const refused = "postgres.connect_address: this node advertises the loopback address 127.0.0.1, but node b is on another host (db2)"
 	for _, tt := range []struct {
 		name, host string
-		others     []record.Host
+		others     []stored.Host
 		primary    string
 		warning    string
 		problem    string
 	}{
-		{name: "alone", host: "127.0.0.1", others: []record.Host{hostRecord("a", absent, "former")}},
-		{name: "same host", host: "127.0.0.1", others: []record.Host{hostRecord("b", "127.0.0.1", statedir.HostName()), hostRecord("c", "localhost", "")}},
-		{name: "another host", host: "127.0.0.1", others: []record.Host{hostRecord("b", absent, "db2")}, problem: refused},
-		{name: "both advertise loopback", host: "127.0.0.1", others: []record.Host{hostRecord("b", "127.0.0.1", "db2")}, problem: refused},
-		{name: "the primary keeps running", host: "127.0.0.1", others: []record.Host{hostRecord("b", absent, "db2")}, primary: "a", warning: refused},
-		{name: "good", host: absent, others: []record.Host{hostRecord("b", absent, "db2")}},
+		{name: "alone", host: "127.0.0.1", others: []stored.Host{hostRecord("a", absent, "former")}},
+		{name: "same host", host: "127.0.0.1", others: []stored.Host{hostRecord("b", "127.0.0.1", statedir.HostName()), hostRecord("c", "localhost", "")}},
+		{name: "another host", host: "127.0.0.1", others: []stored.Host{hostRecord("b", absent, "db2")}, problem: refused},
+		{name: "both advertise loopback", host: "127.0.0.1", others: []stored.Host{hostRecord("b", "127.0.0.1", "db2")}, problem: refused},
+		{name: "the primary keeps running", host: "127.0.0.1", others: []stored.Host{hostRecord("b", absent, "db2")}, primary: "a", warning: refused},
+		{name: "good", host: absent, others: []stored.Host{hostRecord("b", absent, "db2")}},
 		{
-			name: "the primary advertises loopback", host: absent, others: []record.Host{hostRecord("b", "127.0.0.1", "db2")}, primary: "b",
+			name: "the primary advertises loopback", host: absent, others: []stored.Host{hostRecord("b", "127.0.0.1", "db2")}, primary: "b",
 			problem: "the primary b advertises the loopback address 127.0.0.1",
 		},
 		{
-			name: "a replica advertises loopback", host: absent, others: []record.Host{hostRecord("b", "127.0.0.1", "db2")},
+			name: "a replica advertises loopback", host: absent, others: []stored.Host{hostRecord("b", "127.0.0.1", "db2")},
 			warning: "postgres.connect_address: node b advertises the loopback address 127.0.0.1",
 		},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			now := record.Cluster{Members: tt.others}
+			now := stored.Cluster{Members: tt.others}
 			now.Quorum.Value.Primary.Node = tt.primary
 			warnings, err := CheckLoopback(t.Context(), load(t, t.TempDir()), localnode.Address{Host: tt.host}, now)
 			if tt.problem != "" {

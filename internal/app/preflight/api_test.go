@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // idleNode is a node that gives no promises.
@@ -61,7 +62,7 @@ func TestCheckPeers(t *testing.T) {
 	require.NoError(t, err)
 	for name, url := range map[string]string{"a": "http://127.0.0.1:1", "b": other} { // a is this node
 		_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{
-			Key: keys.Member(name), Value: record.Encode(record.Member{Format: record.Format, APIURL: url}),
+			Key: keys.Member(name), Value: stored.Encode(stored.Member{Format: stored.Format, APIURL: url}),
 		}}})
 		require.NoError(t, err)
 	}
@@ -76,7 +77,7 @@ func TestCheckPeers(t *testing.T) {
 		require.ErrorContains(t, err, `status 401: "invalid user name or password"`)
 	}
 	_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{
-		Key: keys.Member("c"), Value: record.Encode(record.Member{Format: record.Format, APIURL: "http://127.0.0.1:1"}),
+		Key: keys.Member("c"), Value: stored.Encode(stored.Member{Format: stored.Format, APIURL: "http://127.0.0.1:1"}),
 	}}})
 	require.NoError(t, err)
 	warnings, err := checkPeers(t.Context(), load(t, t.TempDir(), secret("hunter2")...), "127.0.0.1", store, quiet)

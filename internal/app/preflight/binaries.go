@@ -4,18 +4,18 @@ import (
 	"cmp"
 	"fmt"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	pgmajor "github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // binariesToJoin verifies, before a new node is cloned, that its PostgreSQL binaries have the
 // cluster's major version. If postgres.bin_dir is not fixed, it returns the directory of that
 // version. A node that already has data uses the version of its data; see pgctl.Config.BinDir.
-func binariesToJoin(cfg *config.Config, now record.Cluster) (binDir string, err error) {
+func binariesToJoin(cfg *config.Config, now stored.Cluster) (binDir string, err error) {
 	const key = "postgres.bin_dir"
 	major := majorOf(cfg, now)
 	if cfg.Witness.Enabled || major == 0 || localnode.HoldsData(cfg) {
@@ -60,7 +60,7 @@ func BinariesInUse(cfg *config.Config, binDir string) Binaries {
 
 // MustChange reports whether the node has no data, and a restart would give it the binaries of the
 // cluster's major version. That version may have been unknown at the start, or may have changed since.
-func (b Binaries) MustChange(now record.Cluster) bool {
+func (b Binaries) MustChange(now stored.Cluster) bool {
 	if majorOf(b.cfg, now) == b.major {
 		return false
 	}
@@ -70,7 +70,7 @@ func (b Binaries) MustChange(now record.Cluster) bool {
 
 // majorOf returns the cluster's major version as reported by the primary, or else by the last data
 // replacement or any other node. It returns 0 if the version is unknown.
-func majorOf(cfg *config.Config, now record.Cluster) (major int) {
+func majorOf(cfg *config.Config, now stored.Cluster) (major int) {
 	replaced := safeguard.LastReplacement(now)
 	replacementKnows := replaced.Major != 0 && !now.Follows()
 	// A member record can outlive its agent, so until a later term begins, even the primary's record

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -18,8 +18,8 @@ func TestBinariesToJoin(t *testing.T) {
 	installed := testbed.NeedPostgres(t)
 	version, err := pgctl.Version(installed)
 	require.NoError(t, err)
-	running := func(version int) record.Cluster {
-		now := record.Cluster{Members: []record.Host{hostRecord("b", absent, "db2"), hostRecord("c", absent, "db3")}}
+	running := func(version int) stored.Cluster {
+		now := stored.Cluster{Members: []stored.Host{hostRecord("b", absent, "db2"), hostRecord("c", absent, "db3")}}
 		now.Members[0].Value.Server = version
 		return now
 	}
@@ -32,7 +32,7 @@ func TestBinariesToJoin(t *testing.T) {
 	require.False(t, BinariesInUse(load(t, dir), found).MustChange(running(version)))
 	newer := Binaries{cfg: load(t, dir), dir: "/opt/newer/bin", major: 98}
 	require.True(t, newer.MustChange(running(version)))
-	require.False(t, newer.MustChange(record.Cluster{}))
+	require.False(t, newer.MustChange(stored.Cluster{}))
 	require.False(t, newer.MustChange(running(970000)), "a restart would not find that version either")
 	require.False(t, Binaries{cfg: own, major: 98}.MustChange(running(version)), "the directory is fixed")
 	require.False(t, Binaries{cfg: load(t, dir), dir: found}.MustChange(running(version)), "a restart would choose the same directory")
@@ -44,12 +44,12 @@ func TestBinariesToJoin(t *testing.T) {
 	require.NoError(t, err)
 	_, err = binariesToJoin(own, running(980000))
 	require.ErrorContains(t, err, "postgres.bin_dir: "+installed+" contains PostgreSQL ")
-	_, err = binariesToJoin(own, record.Cluster{})
+	_, err = binariesToJoin(own, stored.Cluster{})
 	require.NoError(t, err, "no cluster yet")
 
 	undone := running(980000)
-	undone.Generation.Value = record.Generation{Number: 2, Term: 4, Node: "d", Major: version / 10000}
-	undone.History.Value = record.History{{ID: 4, Primary: "d", Cause: record.CauseReplaced}}
+	undone.Generation.Value = stored.Generation{Number: 2, Term: 4, Node: "d", Major: version / 10000}
+	undone.History.Value = stored.History{{ID: 4, Primary: "d", Cause: stored.CauseReplaced}}
 	undone.Failover.Value.ID = 5
 	_, err = binariesToJoin(own, undone)
 	require.NoError(t, err, "the last data replacement takes precedence over replicas")

@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 var quiet = slog.New(slog.DiscardHandler)
@@ -37,8 +37,8 @@ func load(t *testing.T, dir string, env ...string) *config.Config {
 }
 
 // hostRecord returns the member record of a node.
-func hostRecord(name, host, machine string) record.Host {
-	h := record.Host{Name: name}
+func hostRecord(name, host, machine string) stored.Host {
+	h := stored.Host{Name: name}
 	h.Value.SetAddress(host, 5432)
 	if machine != "" {
 		h.Value.Place = machine + ":/data.pghad"

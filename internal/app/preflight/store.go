@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -31,7 +32,7 @@ type storeView struct {
 	primary  pg.Upstream      // the zero value if unknown or if it is this node
 	agent    bool             // an agent for this node is running on this host
 	witness  bool             // the cluster has a witness
-	records  record.Cluster   // empty if the store is unavailable
+	records  stored.Cluster   // empty if the store is unavailable
 }
 
 // checkStore runs the startup checks that involve the store. If the try argument is true, it also
@@ -176,7 +177,7 @@ func checkCluster(ctx context.Context, cfg *config.Config, store dcs.Store) (sto
 
 // checkOthers compares the configuration with the records of the running agents. It returns only
 // warnings.
-func checkOthers(cfg *config.Config, now record.Cluster) (warnings []config.Problem) {
+func checkOthers(cfg *config.Config, now stored.Cluster) (warnings []config.Problem) {
 	ttl := record.Duration(cfg.Timing.TTL)
 	for _, h := range now.Members {
 		member := h.Value

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -189,23 +190,23 @@ func TestCheckOthers(t *testing.T) {
 	store := cluster.Client("test")
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	require.NoError(t, err)
-	write := func(node string, member record.Member) {
-		member.Format = record.Format
-		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Member(node), Value: record.Encode(member)}}})
+	write := func(node string, member stored.Member) {
+		member.Format = stored.Format
+		_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Member(node), Value: stored.Encode(member)}}})
 		require.NoError(t, err)
 	}
-	write(cfg.Node, record.Member{Place: statedir.Place(cfg), TTL: record.Duration(time.Hour)})
-	write("other", record.Member{Place: "db2:/var/lib/pghad", TTL: record.Duration(cfg.Timing.TTL)})
-	write("older", record.Member{})
-	read := func() record.Cluster {
+	write(cfg.Node, stored.Member{Place: statedir.Place(cfg), TTL: record.Duration(time.Hour)})
+	write("other", stored.Member{Place: "db2:/var/lib/pghad", TTL: record.Duration(cfg.Timing.TTL)})
+	write("older", stored.Member{})
+	read := func() stored.Cluster {
 		now, err := stores.ReadRecords(t.Context(), cfg, store)
 		require.NoError(t, err)
 		return now
 	}
 	require.Empty(t, checkOthers(cfg, read()))
 
-	write(cfg.Node, record.Member{Place: "db7:/var/lib/pghad"})
-	write("other", record.Member{TTL: record.Duration(time.Minute)})
+	write(cfg.Node, stored.Member{Place: "db7:/var/lib/pghad"})
+	write("other", stored.Member{TTL: record.Duration(time.Minute)})
 	warnings := checkOthers(cfg, read())
 	require.Len(t, warnings, 2)
 	require.Contains(t, warnings[0].String()+warnings[1].String(), "already running on db7:/var/lib/pghad")

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/replace/journal"
@@ -16,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -125,7 +125,7 @@ func joinWarnings(cfg *config.Config, stored storeView) []config.Problem {
 
 // primaryOf returns the address of the leader's server. It returns the zero value if the address is
 // unknown or this node is the leader.
-func primaryOf(cfg *config.Config, now record.Cluster) pg.Upstream {
+func primaryOf(cfg *config.Config, now stored.Cluster) pg.Upstream {
 	leader := now.Leader.Holder
 	member, ok := now.Member(leader)
 	host, port, err := member.Address()

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
@@ -75,9 +75,9 @@ func TestCheckFreeSpace(t *testing.T) {
 func TestPrimaryOf(t *testing.T) {
 	t.Parallel()
 	cfg := load(t, t.TempDir())
-	b := record.Host{Name: "b"}
+	b := stored.Host{Name: "b"}
 	b.Value.ConnURL = "postgres://10.0.0.2:5433/postgres"
-	now := record.Cluster{Members: []record.Host{b}}
+	now := stored.Cluster{Members: []stored.Host{b}}
 	require.Zero(t, primaryOf(cfg, now))
 	now.Leader.Holder = "b"
 	require.Equal(t, pg.Upstream{Host: "10.0.0.2", Port: 5433, Name: "a"}, primaryOf(cfg, now))

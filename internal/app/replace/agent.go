@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -22,7 +22,7 @@ type Host interface {
 	// it overrides postgres.bin_dir.
 	Controller(cfg *config.Config, binDir string, logger *slog.Logger) pgctl.Config
 	// Outage returns an error if the cluster accepts no writes, or if a node or store member is down.
-	Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records record.Cluster) error
+	Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) error
 }
 
 // Agent holds the state of data replacements from one run of the node to the next. For each run, the

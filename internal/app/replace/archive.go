@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
@@ -61,7 +61,7 @@ func (o *Run) archiveRetired(ctx context.Context) {
 }
 
 // UnarchivedWAL describes WAL of retired data that a running node has not archived, or returns "".
-func UnarchivedWAL(now record.Cluster) string {
+func UnarchivedWAL(now stored.Cluster) string {
 	for _, m := range now.Members {
 		if i := slices.Index(m.Value.WarningCodes, string(warn.UnarchivedWAL)); i >= 0 && i < len(m.Value.Warnings) {
 			return "on " + m.Name + ", " + m.Value.Warnings[i]

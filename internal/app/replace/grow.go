@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -85,7 +86,7 @@ func yieldToReuse(ctx context.Context, cfg *config.Config, store dcs.Store) {
 
 // clientsAwaitReuse reports whether the primary keeps client access closed after an upgrade, until a
 // replica has the new data.
-func clientsAwaitReuse(cfg *config.Config, now record.Cluster) bool {
+func clientsAwaitReuse(cfg *config.Config, now stored.Cluster) bool {
 	generation := now.Generation.Value
 	isUpgrade := generation.Cause == record.GenerationUpgraded && generation.Keeps()
 	return isUpgrade && now.Quorum.Value.WaitsForReplica(!cfg.Strict)

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Replacing holds the options of every command that replaces the data of a cluster.
@@ -165,7 +166,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 // only renamed.
 //
 // It also returns the last term of the cluster, which has ended; see admin.Replacement.LastTerm.
-func (r *replacer) requireStopped(ctx context.Context, work journal.Work) (_ *record.Cluster, last record.Term, _ error) {
+func (r *replacer) requireStopped(ctx context.Context, work journal.Work) (_ *stored.Cluster, last stored.Term, _ error) {
 	const what = "data replacement"
 	if statedir.AgentRunning(r.cfg) {
 		return nil, last, refused(what, "pghad is running on this node; "+stopRemedy)
@@ -201,7 +202,7 @@ const stopRemedy = "stop pghad on every node, the primary last"
 // its stopped store member. An outdated term is safe, because it makes the replacement void. A term
 // that has not ended is not safe, and the store may be unavailable only to this node, so the
 // function also verifies that the primary of that term has stopped.
-func (r *replacer) lastTermWithoutStore(ctx context.Context) (record.Term, error) {
+func (r *replacer) lastTermWithoutStore(ctx context.Context) (stored.Term, error) {
 	last, err := r.node.RememberedTerm()
 	if err != nil {
 		return last, err
@@ -222,16 +223,16 @@ func (r *replacer) lastTermWithoutStore(ctx context.Context) (record.Term, error
 }
 
 // storedLastTerm returns the last term in the database of this node's stopped store member.
-func storedLastTerm(cfg *config.Config) (record.Term, error) {
+func storedLastTerm(cfg *config.Config) (stored.Term, error) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
-		return record.Term{}, err
+		return stored.Term{}, err
 	}
 	value, err := embedded.ReadStopped(cfg, keys.History())
 	if err != nil {
-		return record.Term{}, err
+		return stored.Term{}, err
 	}
-	history, err := record.Decode[record.History](keys.History(), value)
+	history, err := stored.Decode[stored.History](keys.History(), value)
 	return journal.LastTerm(history), err
 }
 
@@ -255,7 +256,7 @@ func primaryNotStopped(primary string, members []string, running map[string]bool
 }
 
 // describeScope describes the commits and settings that a restore or undo may lose.
-func describeScope(last record.Term) string {
+func describeScope(last stored.Term) string {
 	if last.ID == 0 {
 		return "This node has no records of the cluster, so the operation takes effect only if the store is empty. " +
 			"An empty store has lost the cluster-wide configuration: afterward, apply your saved copy with sudo pghad edit-config --replace FILE."

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -34,7 +35,7 @@ type onlineReplacement struct {
 	drainErr  error // why the primary was not drained, or the result of stages.drained
 	step      atomic.Pointer[string]
 	stopSteps func()
-	unlock    func() // releases record.Cluster.ReplacementLock; it can be called repeatedly
+	unlock    func() // releases stored.Cluster.ReplacementLock; it can be called repeatedly
 }
 
 // DefaultMaxPause stays below the 60 seconds for which the example configuration of PgBouncer lets
@@ -45,7 +46,7 @@ const DefaultMaxPause = 45 * time.Second
 const pausePollInterval = 50 * time.Millisecond
 
 // begin takes the lock that holds off failovers, and journals the replacement.
-func (o *onlineReplacement) begin(ctx context.Context, now record.Cluster) (err error) {
+func (o *onlineReplacement) begin(ctx context.Context, now stored.Cluster) (err error) {
 	if o.operator, err = operatorOf(o.cfg, o.store, o.Logger); err != nil {
 		return err
 	}
@@ -190,8 +191,8 @@ func (o *onlineReplacement) unlockWhenLed(ctx context.Context, node *ha.Node) {
 
 // refuseDuringReplacement implements ha.Policy.Failover.
 func refuseDuringReplacement(now record.Cluster) string {
-	if holder := now.ReplacementLock.Holder; holder != "" && holder == now.Quorum.Value.Primary.Node {
-		return holder + " has stopped for an upgrade or a restore"
+	if now.Replacing {
+		return now.Primary + " has stopped for an upgrade or a restore"
 	}
 	return ""
 }

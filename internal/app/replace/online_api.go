@@ -13,10 +13,10 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/httpcommand"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // The endpoints of the online upgrade and restore. docs/rest.md describes them.
@@ -71,7 +71,7 @@ func (o *Run) openReplacer(by string) (_ *replacer, err error) {
 }
 
 // notPausable returns the reason why a node cannot stop for an online replacement, or "".
-func notPausable(node string, now record.Cluster) string {
+func notPausable(node string, now stored.Cluster) string {
 	term, err := now.InOffice()
 	switch {
 	case now.Follows():
@@ -118,7 +118,7 @@ const surveyTimeout = 2 * time.Minute
 // survey asks every running agent whether it is ready for an upgrade to a major version. With
 // version 0, it only verifies that the agents support online replacements. An older agent would
 // start a failover as soon as the primary stops.
-func survey(ctx context.Context, client *api.Client, now record.Cluster, to int) (_ map[string]Readiness, problems string) {
+func survey(ctx context.Context, client *api.Client, now stored.Cluster, to int) (_ map[string]Readiness, problems string) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	answers := make([]Readiness, len(now.Members))

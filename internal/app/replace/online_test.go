@@ -13,7 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/api"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestChooseKeeper(t *testing.T) {
@@ -39,12 +39,12 @@ func TestChooseKeeper(t *testing.T) {
 // TestOnlyThePrimaryHoldsOffFailovers verifies that the lock of a replaced primary has no effect.
 func TestOnlyThePrimaryHoldsOffFailovers(t *testing.T) {
 	t.Parallel()
-	var now record.Cluster
-	require.Empty(t, refuseDuringReplacement(now))
+	var now stored.Cluster
+	require.Empty(t, refuseDuringReplacement(now.Summary()))
 	now.ReplacementLock.Holder, now.Quorum.Value.Primary.Node = "a", "a"
-	require.NotEmpty(t, refuseDuringReplacement(now))
+	require.NotEmpty(t, refuseDuringReplacement(now.Summary()))
 	now.Quorum.Value.Primary.Node = "b"
-	require.Empty(t, refuseDuringReplacement(now))
+	require.Empty(t, refuseDuringReplacement(now.Summary()))
 }
 
 func TestProgramKeepsItsRoutes(t *testing.T) {

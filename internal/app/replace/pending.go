@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -30,7 +31,7 @@ type pendingReplacement struct {
 
 	announced bool
 	// first holds the first records of its own cluster that the node has read since it started.
-	first *record.Cluster
+	first *stored.Cluster
 }
 
 func newPendingReplacement(cfg *config.Config, store dcs.Store, node *journal.Node, logger *slog.Logger) (*pendingReplacement, error) {
@@ -152,7 +153,7 @@ func (p *pendingReplacement) apply(ctx context.Context, work journal.Work) (_ jo
 				return err
 			}
 		}
-		readRecords := func() (record.Cluster, error) { return stores.ReadRecords(ctx, p.cfg, p.store) }
+		readRecords := func() (stored.Cluster, error) { return stores.ReadRecords(ctx, p.cfg, p.store) }
 		err = p.node.Record(ctx, p.operator, readRecords, work)
 		if reason, void := errors.AsType[journal.VoidError](err); void {
 			return errors.New(string(reason)) // The next check decides.
@@ -200,7 +201,7 @@ func isVoid(err error) bool {
 // check reads the records, and returns a journal.VoidError if the replacement is void. Otherwise
 // it takes the claim and announces the replacement. Records that are stale or belong to another
 // cluster prove nothing, so check only returns an error for them.
-func (p *pendingReplacement) check(ctx context.Context, work journal.Work) (record.Cluster, error) {
+func (p *pendingReplacement) check(ctx context.Context, work journal.Work) (stored.Cluster, error) {
 	now, reason, err := p.read(ctx, work)
 	if reason != "" {
 		// A read is not a snapshot. It may show only part of this node's own transaction, if an
@@ -229,7 +230,7 @@ func (p *pendingReplacement) check(ctx context.Context, work journal.Work) (reco
 }
 
 // read returns the records of the node's cluster and, if the replacement is void, the reason.
-func (p *pendingReplacement) read(ctx context.Context, work journal.Work) (now record.Cluster, reason string, err error) {
+func (p *pendingReplacement) read(ctx context.Context, work journal.Work) (now stored.Cluster, reason string, err error) {
 	if now, err = stores.ReadRecords(ctx, p.cfg, p.store); err != nil {
 		return now, "", fmt.Errorf("the store is unavailable; with the embedded store, start pghad on the other nodes: %w", err)
 	}
@@ -248,7 +249,7 @@ func (p *pendingReplacement) read(ctx context.Context, work journal.Work) (now r
 // voidReason extends admin.Replacement.VoidReason with evidence that needs two readings of the
 // records. The command has verified that the last primary had stopped, but a firewall can make a
 // running primary look stopped. Only a running primary updates its status.
-func voidReason(r admin.Replacement, first, now record.Cluster) string {
+func voidReason(r admin.Replacement, first, now stored.Cluster) string {
 	if reason := r.VoidReason(now); reason != "" {
 		return reason
 	}

@@ -8,6 +8,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestPrimaryNotStopped(t *testing.T) {
@@ -31,11 +32,11 @@ func TestPrimaryNotStopped(t *testing.T) {
 // The leader lock of a stopped primary can outlive the primary, but its status no longer changes.
 func TestRunningPrimaryVoidsRestore(t *testing.T) {
 	t.Parallel()
-	last := record.Term{ID: 7, Primary: "a"}
+	last := stored.Term{ID: 7, Primary: "a"}
 	restore := admin.Replacement{Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: "b"}, LastTerm: last}
-	first := record.Cluster{Leader: record.Lock{Holder: "a", Created: 1}}
-	first.Quorum.Value.Version, first.History.Value = 1, record.History{last}
-	first.Status = record.Rec[record.Status]{Value: record.Status{Term: 7, Leader: "a"}, Revision: 10}
+	first := stored.Cluster{Leader: stored.Lock{Holder: "a", Created: 1}}
+	first.Quorum.Value.Version, first.History.Value = 1, stored.History{last}
+	first.Status = record.Rec[stored.Status]{Value: stored.Status{Term: 7, Leader: "a"}, Revision: 10}
 	require.Empty(t, voidReason(restore, first, first))
 	now := first
 	now.Status.Revision++

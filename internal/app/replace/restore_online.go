@@ -24,6 +24,7 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -62,7 +63,7 @@ func readStaged(path string) (staged stagedRestore, _ error) {
 // checkTimeline returns an error if the cluster has left its timeline. The recovery gives its own
 // timeline the next ID, and publishes it only after the switch. If the cluster has taken that ID in
 // the meantime, the recovered data must never reach the archive.
-func (r stagedRestore) checkTimeline(now record.Cluster) error {
+func (r stagedRestore) checkTimeline(now stored.Cluster) error {
 	last := journal.LastTerm(now.History.Value)
 	if last.Timeline != r.Timeline || now.Generation.Value.Number != r.Generation {
 		return refused("restore", fmt.Sprintf("%s became the primary on timeline %d during the restore; run the command again there", last.Primary, last.Timeline))
@@ -146,7 +147,7 @@ func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, clie
 	cancel(nil)
 	monitor.Wait()
 	if err == nil {
-		err = durable.WriteFile(filepath.Join(s.server.StateDir, stagedFile), record.Encode(staged))
+		err = durable.WriteFile(filepath.Join(s.server.StateDir, stagedFile), stored.Encode(staged))
 	}
 	if err != nil {
 		return order, errors.Join(err, s.discard())

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -60,7 +61,7 @@ type versions struct {
 type upgrader struct {
 	*replacer
 	request  UpgradeRequest
-	records  record.Cluster
+	records  stored.Cluster
 	versions versions
 	server   *major.Upgrade
 	work     journal.Work
@@ -152,7 +153,7 @@ func (u *upgrader) loadRecords(ctx context.Context) (own *embedded.Member, err e
 }
 
 // awaitRecords reads the cluster's records, and retries for storeTimeout.
-func awaitRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
+func awaitRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (stored.Cluster, error) {
 	for until := time.Now().Add(storeTimeout); ; {
 		now, err := stores.ReadRecords(ctx, cfg, store)
 		if err == nil || time.Now().After(until) || timectx.Pause(ctx, recordPollInterval) != nil {
@@ -166,7 +167,7 @@ const analyzeStep = "Collect planner statistics: vacuumdb --all --analyze-in-sta
 const tiedToVersion = "PostgreSQL is started by postgres.commands, which is tied to one version"
 
 // notUpgradable returns the reason why this node cannot be upgraded now, or an empty string.
-func notUpgradable(cfg *config.Config, now record.Cluster, check bool) string {
+func notUpgradable(cfg *config.Config, now stored.Cluster, check bool) string {
 	self, running := now.Member(cfg.Node)
 	primary := now.Quorum.Value.Primary.Node
 	switch {

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -30,9 +30,9 @@ func upgraderWith(t *testing.T, reuse string, agents ...http.HandlerFunc) *upgra
 		}
 		server.Start()
 		t.Cleanup(server.Close)
-		member := record.Host{
+		member := stored.Host{
 			Name:  name,
-			Value: record.Member{APIURL: server.URL, Received: 100, Replayed: 100},
+			Value: stored.Member{APIURL: server.URL, Received: 100, Replayed: 100},
 		}
 		u.records.Members = append(u.records.Members, member)
 		u.records.Quorum.Value.Members = append(u.records.Quorum.Value.Members, quorum.Member{Node: name})

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -54,7 +55,7 @@ func ResumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 		return
 	}
 	// The marker is missing after an upgrade by hand, or if the agent has already failed to start once.
-	justReplaced := journal.LastTerm(safeguard.Remembered(state).History).Cause == record.CauseReplaced
+	justReplaced := journal.LastTerm(safeguard.Remembered(state).History).Cause == stored.CauseReplaced
 	if !stopped && !justReplaced { // An ordinary start does not wait for the store.
 		return
 	}
@@ -82,7 +83,7 @@ func ResumePrimary(ctx context.Context, cfg *config.Config, store dcs.Store, dis
 
 // mayResumePrimary reports whether the records guarantee that no other node has been the leader
 // since this node's server was shut down, and that no other node can be elected.
-func mayResumePrimary(now record.Cluster, self quorum.Member, data pg.OnDisk, stoppedForUpgrade bool) bool {
+func mayResumePrimary(now stored.Cluster, self quorum.Member, data pg.OnDisk, stoppedForUpgrade bool) bool {
 	if len(now.Errs) > 0 { // A record that cannot be decoded may name another leader.
 		return false
 	}
@@ -104,7 +105,7 @@ func mayResumePrimary(now record.Cluster, self quorum.Member, data pg.OnDisk, st
 	// If the lock expires now, an election can still begin. The node then fails to resume leadership,
 	// and stops the server without having opened client access.
 	failoversBlocked := now.Maintenance.On() || now.ReplacementLock.Holder == self.Node
-	lastElectionFinished := now.Failover.Value.Phase == record.PhaseTaken
+	lastElectionFinished := now.Failover.Value.Phase == stored.PhaseTaken
 	return stoppedForUpgrade && failoversBlocked && lastElectionFinished
 }
 

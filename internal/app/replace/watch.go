@@ -16,9 +16,9 @@ import (
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
-	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -59,7 +59,7 @@ func (w replacementWatch) run(ctx context.Context, end func(error)) {
 	)
 	defer flushing.Wait()
 	for update := range w.store.Watch(ctx, keys.Generation()) {
-		records := record.Parse(keys, update.KVs)
+		records := stored.Parse(keys, update.KVs)
 		// The replica will have to stop while clients wait. A restartpoint now makes that quick.
 		isNewLock := records.ReplacementLock.Created > flushed
 		if status := w.node.Status(); isNewLock && isStandbyWithoutPrimary(status) {
@@ -153,7 +153,7 @@ func (w replacementWatch) peek(ctx context.Context) (safeguard.Step, error) {
 // a replacement before the watch does, and the watch may not be allowed to retire the data yet.
 func (a *Agent) Policy(ctx context.Context, cfg *config.Config) ha.Policy {
 	w := replacementWatch{cfg: cfg, store: a.store, logger: a.Logger}
-	return ha.Policy{Failover: refuseDuringReplacement, Rebuild: func(rejoin.Plan) string {
+	return ha.Policy{Failover: refuseDuringReplacement, Rebuild: func(ha.RebuildPlan) string {
 		step, err := w.peek(ctx)
 		switch {
 		case err != nil:

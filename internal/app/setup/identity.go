@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // CertificateInUse describes the node's certificate from pghad init, or returns nil if it has none. If
@@ -57,7 +58,7 @@ func HasCAKey(cfg *config.Config) bool {
 
 // DropRemoved moves the nodes that an operator has removed to c.Former, so that a rotation gives them no
 // new credentials.
-func (c *Cluster) DropRemoved(now record.Cluster) {
+func (c *Cluster) DropRemoved(now stored.Cluster) {
 	removed := now.Removed()
 	var remaining []Node
 	for _, node := range c.Nodes {

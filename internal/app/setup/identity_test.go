@@ -7,8 +7,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestCertificateInUse(t *testing.T) {
@@ -30,7 +30,7 @@ func TestCertificateInUse(t *testing.T) {
 func TestBundleIsNeverRevoked(t *testing.T) {
 	t.Parallel()
 	issuer := issuerOf(t, first(t))
-	var records record.Cluster
+	var records stored.Cluster
 	records.Certificates.Value.RevokedBefore = map[string]time.Time{"n1": time.Now().Add(time.Hour)} // by a clock that is ahead
 	issuer.LearnRevocations(records)
 	bundles, err := issuer.Bundles(t.Context(), issuer.Cluster.Nodes[:1], time.Now())
@@ -42,7 +42,7 @@ func TestBundleIsNeverRevoked(t *testing.T) {
 func TestRemovedNodeGetsNoNewCredentials(t *testing.T) {
 	t.Parallel()
 	issuer := issuerOf(t, first(t))
-	issuer.Cluster.DropRemoved(record.Cluster{Removals: []string{"n3"}})
+	issuer.Cluster.DropRemoved(stored.Cluster{Removals: []string{"n3"}})
 	bundles, err := issuer.Bundles(t.Context(), issuer.Cluster.Nodes, time.Now())
 	require.NoError(t, err)
 	require.Len(t, bundles, 2)

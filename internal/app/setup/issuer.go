@@ -13,11 +13,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Issuer creates join bundles from the files and settings of the local node.
@@ -123,7 +123,7 @@ func describe(cfg *config.Config) Cluster {
 }
 
 // LearnRevocations makes new certificates succeed those that the records revoke or show in use.
-func (i *Issuer) LearnRevocations(records record.Cluster) {
+func (i *Issuer) LearnRevocations(records stored.Cluster) {
 	i.revoked = clusterstate.Revocations(records, i.revoked, time.Now())
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/zones"
 )
 
@@ -77,7 +78,7 @@ func (c *Cluster) AssignZones(items []string) error {
 
 // Learn updates the witnesses and zones from the cluster's records, because an operator may have
 // edited the configuration of a node.
-func (c *Cluster) Learn(now record.Cluster) {
+func (c *Cluster) Learn(now stored.Cluster) {
 	for _, node := range clusterstate.Layout(now) {
 		// The records may have lost these details of a node that is down.
 		_, running := now.Member(node.Name)

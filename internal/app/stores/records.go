@@ -10,14 +10,15 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
 // ReadRecords reads the cluster's records from the store.
-func ReadRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
+func ReadRecords(ctx context.Context, cfg *config.Config, store dcs.Store) (stored.Cluster, error) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 	defer cancel()
@@ -32,7 +33,7 @@ const attemptInterval = 500 * time.Millisecond
 // ReadFromAnyEndpoint reads the cluster's records for a client. It makes up to one attempt per store
 // endpoint, because the store client moves to the next endpoint after a timeout or a failure. The
 // request timeout applies to each attempt.
-func ReadFromAnyEndpoint(ctx context.Context, cfg *config.Config, store dcs.Store) (record.Cluster, error) {
+func ReadFromAnyEndpoint(ctx context.Context, cfg *config.Config, store dcs.Store) (stored.Cluster, error) {
 	for left := endpointCount(cfg); ; left-- {
 		next := time.Now().Add(attemptInterval)
 		records, err := ReadRecords(ctx, cfg, store)

@@ -13,7 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -21,13 +21,13 @@ func TestRepeatedFailuresAreLoggedOnce(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
-		records := new(record.Cluster)
+		records := new(stored.Cluster)
 		records.Leader.Holder = "a"
 		records.Leader.Created = 1
-		records.Failover.Value.Phase = record.PhaseTaken
+		records.Failover.Value.Phase = stored.PhaseTaken
 		records.Failover.Value.Winner.Node = "a"
 		records.Quorum.Value.Primary.Node = "a"
-		records.History.Value = record.History{{Primary: "a"}}
+		records.History.Value = stored.History{{Primary: "a"}}
 		w := &Warmer{
 			Server: func(context.Context, string) (*pgconn.PgConn, error) { return nil, errors.New("refused") },
 			Status: func() ha.NodeStatus {
@@ -54,8 +54,8 @@ func TestRecountCanBeTurnedOff(t *testing.T) {
 	t.Parallel()
 	for _, on := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			records := new(record.Cluster)
-			records.History.Value = record.History{{ID: 2, At: time.Now().Format(time.RFC3339)}}
+			records := new(stored.Cluster)
+			records.History.Value = stored.History{{ID: 2, At: time.Now().Format(time.RFC3339)}}
 			connected := false
 			w := &Warmer{
 				Server: func(context.Context, string) (*pgconn.PgConn, error) {

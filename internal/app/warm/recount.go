@@ -8,8 +8,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -37,7 +37,7 @@ func (w *Warmer) Recount(ctx context.Context) {
 		}
 		term, _ := status.Records.History.Value.Find(current)
 		since, err := time.Parse(time.RFC3339, term.At)
-		if err == nil && term.Cause != record.CauseCreated && w.Analyzes() {
+		if err == nil && term.Cause != stored.CauseCreated && w.Analyzes() {
 			err = recount(ctx, w.Server, since)
 		}
 		if err == nil {

@@ -16,8 +16,8 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -137,7 +137,7 @@ func copyAlongsideOldData(t *testing.T, how rejoin.Action) {
 		}
 	}}
 	c.start("a", true)
-	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
+	c.await("the first primary", func(r stored.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
 	incarnations := c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum)).Quorum.Value.D()
@@ -151,7 +151,7 @@ func copyAlongsideOldData(t *testing.T, how rejoin.Action) {
 	third.armed.Store(true)
 	c.stopWithoutSending("a", toB, toC)
 	third.awaitExit()
-	c.await("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
+	c.await("b to become the leader", func(r stored.Cluster) bool { return r.Leader.Holder == "b" })
 
 	t.Log("a returns with diverged data, and no other node can acknowledge commits")
 	c.start("a", false)
@@ -160,16 +160,16 @@ func copyAlongsideOldData(t *testing.T, how rejoin.Action) {
 	c.shutDown("b", ha.ExitStop)
 	third.armed.Store(true)
 	c.start("c", false)
-	c.await("the leader lock to be released", func(r record.Cluster) bool { return !r.Leader.Held() })
+	c.await("the leader lock to be released", func(r stored.Cluster) bool { return !r.Leader.Held() })
 	close(resume)
 	third.awaitExit()
-	r := c.await("a to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "a" })
+	r := c.await("a to become the leader", func(r stored.Cluster) bool { return r.Leader.Holder == "a" })
 	require.False(t, c.hasRetainedData("a"), "the old data should be back in place")
 	require.ElementsMatch(t, incarnations, r.Quorum.Value.D(), "no incarnation should change")
 
 	t.Log("b returns with diverged data")
 	c.start("b", false)
-	c.await("the primary to accept connections", func(r record.Cluster) bool {
+	c.await("the primary to accept connections", func(r stored.Cluster) bool {
 		return r.Leader.Holder == "a" && r.Status.Value.Leader == "a" && r.Status.Value.Gate == "open"
 	})
 	require.NoError(t, c.sql("a", "INSERT INTO t VALUES (4)"))

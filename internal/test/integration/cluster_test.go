@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -184,15 +185,15 @@ func receive[T any](t *testing.T, what string, from <-chan T) (found T) {
 }
 
 // await waits until the cluster's records satisfy a condition. It rechecks on every watch update.
-func (c *cluster) await(what string, good func(record.Cluster) bool) record.Cluster {
+func (c *cluster) await(what string, good func(stored.Cluster) bool) stored.Cluster {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
 	observer := c.store.Client("observer")
 	defer observer.Close() //nolint:errcheck // test client
-	var last record.Cluster
+	var last stored.Cluster
 	for update := range observer.Watch(ctx, c.keys.Prefix()) {
-		last = record.Parse(c.keys, update.KVs)
+		last = stored.Parse(c.keys, update.KVs)
 		if good(last) {
 			return last
 		}
@@ -209,8 +210,8 @@ func (c *cluster) await(what string, good func(record.Cluster) bool) record.Clus
 
 // healthy returns a condition that holds when the given node leads a fully healthy cluster of n
 // nodes in the given mode.
-func healthy(leader string, n int, mode quorum.Mode) func(record.Cluster) bool {
-	return func(r record.Cluster) bool {
+func healthy(leader string, n int, mode quorum.Mode) func(stored.Cluster) bool {
+	return func(r stored.Cluster) bool {
 		return r.Leader.Holder == leader && testbed.CheckHealthy(r, n, mode) == nil
 	}
 }

@@ -7,14 +7,14 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestThreeNodeFailover(t *testing.T) {
 	t.Parallel()
 	c := newTolerantCluster(t, "a", "b", "c")
 	c.start("a", true)
-	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
+	c.await("the first primary", func(r stored.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.await("a quorum member", healthy("a", 2, quorum.ModeQuorum))
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int PRIMARY KEY)"))
@@ -33,7 +33,7 @@ func TestThreeNodeFailover(t *testing.T) {
 
 	t.Log("stop the primary's node: another node should be elected immediately")
 	c.stop("a")
-	r = c.await("another primary", func(r record.Cluster) bool {
+	r = c.await("another primary", func(r stored.Cluster) bool {
 		return r.Leader.Held() && r.Leader.Holder != "a" && r.Status.Value.Leader == r.Leader.Holder && r.Status.Value.Gate == "open"
 	})
 	successor := r.Leader.Holder

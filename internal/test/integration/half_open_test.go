@@ -11,7 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -46,7 +46,7 @@ func TestHalfOpenConnections(t *testing.T) {
 		}
 	}
 	c.start("a", true)
-	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
+	c.await("the first primary", func(r stored.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
 	c.await("two streaming standbys", healthy("a", 3, quorum.ModeQuorum))

@@ -10,7 +10,6 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/internal/decide/rejoin"
 )
 
 // TestPolicy verifies that a node leaves its data directory alone while the policy forbids a clone,
@@ -20,7 +19,7 @@ func TestPolicy(t *testing.T) {
 	c := newTolerantCluster(t, "a", "b")
 	var permitted atomic.Bool
 	c.configure["b"] = func(cfg *ha.NodeConfig) {
-		cfg.Policy.Rebuild = func(rejoin.Plan) string {
+		cfg.Policy.Rebuild = func(ha.RebuildPlan) string {
 			if permitted.Load() {
 				return ""
 			}

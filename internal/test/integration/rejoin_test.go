@@ -11,7 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
@@ -31,7 +31,7 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 		rejoined = append(rejoined, info)
 	}}
 	c.start("a", true)
-	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
+	c.await("the first primary", func(r stored.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
 	before := c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum))
@@ -58,7 +58,7 @@ func TestDivergedPrimaryIsRewound(t *testing.T) {
 		_ = syscall.Kill(sender.PID, syscall.SIGKILL) // the postmaster may have killed it after the first one died
 	}
 	c.awaitExit("a")
-	r := c.await("another primary", func(r record.Cluster) bool {
+	r := c.await("another primary", func(r stored.Cluster) bool {
 		return r.Leader.Held() && r.Leader.Holder != "a" && r.Status.Value.Leader == r.Leader.Holder && r.Status.Value.Gate == "open"
 	})
 	successor := r.Leader.Holder

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
@@ -81,7 +82,7 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 		require.NoError(t, c.nodes[name].node.Reconfigure(ha.Settings{Tags: tags[name], Slots: slots}))
 	}
 	start("a")
-	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
+	c.await("the first primary", func(r stored.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	start("b")
 	c.await("one quorum member", healthy("a", 2, quorum.ModeQuorum))
 
@@ -92,7 +93,7 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	c.awaitUpstream("c", "a")
 	require.Equal(t, []string{"b"}, copied.of("c"))
 	require.Equal(t, []string{"b"}, copied.of("d"))
-	counted := func(r record.Cluster) bool {
+	counted := func(r stored.Cluster) bool {
 		d, there := r.Member("d")
 		return there && d.State == "streaming" && d.Follows == "b" && d.Why == "" && len(r.Quorum.Value.Members) == 2 && len(r.QuorumMembers) == 2
 	}
@@ -116,7 +117,7 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	t.Log("stop the source: the cascading replica switches to the primary without a re-clone")
 	c.shutDown("b", ha.ExitStop)
 	c.awaitUpstream("d", "a")
-	c.await("d to report the fallback", func(r record.Cluster) bool {
+	c.await("d to report the fallback", func(r stored.Cluster) bool {
 		d, _ := r.Member("d")
 		return d.Follows == "a" && d.Why == "b has not published its status; streaming from a"
 	})
@@ -124,7 +125,7 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	t.Log("stop the primary too: the cascading replica neither votes nor becomes the leader")
 	c.shutDown("a", ha.ExitStop)
 	start("b")
-	r = c.await("another primary", func(r record.Cluster) bool {
+	r = c.await("another primary", func(r stored.Cluster) bool {
 		return r.Leader.Held() && r.Leader.Holder != "a" && r.Status.Value.Leader == r.Leader.Holder && r.Status.Value.Gate == "open"
 	})
 	leader := r.Leader.Holder
@@ -139,7 +140,7 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	require.LessOrEqual(t, from, wanted, "a WAL receiver at this position should be able to resume")
 
 	start("a")
-	c.await("a healthy cluster", func(r record.Cluster) bool { return r.Leader.Holder == leader && counted(r) })
+	c.await("a healthy cluster", func(r stored.Cluster) bool { return r.Leader.Holder == leader && counted(r) })
 	c.awaitSlot("a", "changes", synchronized)
 	require.Len(t, copied.of("d"), 1, "d should be cloned only once")
 	var rows int

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -51,7 +52,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 	rebuilt.watch(c, "b", "c")
 	c.configure["a"] = func(cfg *ha.NodeConfig) { cfg.Mode = quorum.ModeAsync }
 	c.start("a", true)
-	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
+	c.await("the first primary", func(r stored.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 
 	var mu sync.Mutex
 	var stopped []string
@@ -88,7 +89,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 
 	first := receive(t, "the first restart", stopping)
 	other := map[string]string{"b": "c", "c": "b"}[first]
-	c.await("the other standby to wait", func(r record.Cluster) bool {
+	c.await("the other standby to wait", func(r stored.Cluster) bool {
 		published, _ := r.Member(other)
 		return strings.Contains(published.Why, "waiting for another node to finish its restart")
 	})

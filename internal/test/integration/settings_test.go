@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -34,7 +35,7 @@ func TestChangeModeAtRuntime(t *testing.T) {
 			Mode: quorum.ModeAsync, Priority: 2, Config: &record.ConfigState{Version: 1, Pending: []string{"timing.ttl"}},
 		}))
 	}
-	c.await("mode async", func(r record.Cluster) bool {
+	c.await("mode async", func(r stored.Cluster) bool {
 		a, _ := r.Member("a")
 		return healthy("a", 3, quorum.ModeAsync)(r) && a.Priority == 2 && a.Config != nil && a.Config.Version == 1
 	})
@@ -53,7 +54,7 @@ func TestChangeModeAtRuntime(t *testing.T) {
 	for _, name := range []string{"a", "b", "c"} {
 		require.NoError(t, c.nodes[name].node.Reconfigure(ha.Settings{Mode: quorum.ModeSync}))
 	}
-	now := c.await("mode sync, with one quorum member that has registered itself", func(r record.Cluster) bool {
+	now := c.await("mode sync, with one quorum member that has registered itself", func(r stored.Cluster) bool {
 		recorded := r.Quorum.Value
 		return recorded.Mode == quorum.ModeSync && len(recorded.Members) == 1 && recorded.K == 1 && r.SyncReplica.Holder == recorded.Members[0].Node
 	})
@@ -81,6 +82,6 @@ func TestChangeModeAtRuntime(t *testing.T) {
 	_, err = dcs.Put(t.Context(), c.nodes["a"].store, c.keys.Config(), []byte(`{"format":2}`))
 	require.NoError(t, err)
 	info = receive(t, "the next settings", updates)
-	require.ErrorIs(t, info.Err, record.ErrNewer)
+	require.ErrorIs(t, info.Err, stored.ErrNewer)
 	c.await("the cluster to stay healthy despite an unreadable record", healthy("a", 3, quorum.ModeQuorum))
 }

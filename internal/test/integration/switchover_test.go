@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -51,14 +52,14 @@ func (c *cluster) schedule(to string) {
 	defer client.Close() //nolint:errcheck // test client
 	records, err := ha.ReadRecords(c.t.Context(), client, c.keys)
 	require.NoError(c.t, err)
-	asked := record.Switchover{Hostname: records.Leader.Holder, Destination: to, ID: to + records.Leader.Holder}
+	asked := stored.Switchover{Hostname: records.Leader.Holder, Destination: to, ID: to + records.Leader.Holder}
 	_, err = client.Commit(c.t.Context(), dcs.Txn{
 		If: []dcs.Guard{
 			records.SwitchoverState.Guard(c.keys.SwitchoverState()), records.Switchover.Guard(c.keys.SwitchoverMaster()),
 		},
 		Then: []dcs.Op{
 			{Key: c.keys.SwitchoverState(), Value: []byte(record.SwitchoverScheduled)},
-			{Key: c.keys.SwitchoverMaster(), Value: record.Encode(asked)},
+			{Key: c.keys.SwitchoverMaster(), Value: stored.Encode(asked)},
 		},
 	})
 	require.NoError(c.t, err)
@@ -71,7 +72,7 @@ func TestSwitchoversInARow(t *testing.T) {
 	var rebuilt rebuilds
 	rebuilt.watch(c, "a", "b", "c")
 	c.start("a", true)
-	c.await("the first primary", func(r record.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
+	c.await("the first primary", func(r stored.Cluster) bool { return r.Leader.Held() && r.Status.Exists() })
 	c.start("b", false)
 	c.start("c", false)
 	c.await("two quorum members", healthy("a", 3, quorum.ModeQuorum))
@@ -82,7 +83,7 @@ func TestSwitchoversInARow(t *testing.T) {
 	for i, to := range []string{"b", "c", "a", ""} {
 		began := time.Now()
 		c.schedule(to)
-		r := c.await("the end of the switchover", func(r record.Cluster) bool { return !r.SwitchoverState.Value.Open() })
+		r := c.await("the end of the switchover", func(r stored.Cluster) bool { return !r.SwitchoverState.Value.Open() })
 		require.Equal(t, record.SwitchoverDone, r.SwitchoverState.Value, r.Switchover.Value.Reason)
 		t.Logf("switchover %d took %s", i, time.Since(began).Round(time.Millisecond))
 		leader := r.Leader.Holder
@@ -90,7 +91,7 @@ func TestSwitchoversInARow(t *testing.T) {
 		if to != "" {
 			require.Equal(t, to, leader)
 		}
-		c.await("the primary to accept connections", func(r record.Cluster) bool {
+		c.await("the primary to accept connections", func(r stored.Cluster) bool {
 			return r.Status.Value.Leader == leader && r.Status.Value.Gate == "open"
 		})
 		require.NoError(t, c.sql(leader, "INSERT INTO t VALUES (1)"))
@@ -104,7 +105,7 @@ func TestSwitchoversInARow(t *testing.T) {
 
 	t.Log("a switchover to an unknown node fails and leaves the primary running")
 	c.schedule("x")
-	r := c.await("the switchover to be rejected", func(r record.Cluster) bool { return !r.SwitchoverState.Value.Open() })
+	r := c.await("the switchover to be rejected", func(r stored.Cluster) bool { return !r.SwitchoverState.Value.Open() })
 	require.Equal(t, record.SwitchoverFailed, r.SwitchoverState.Value)
 	require.Contains(t, r.Switchover.Value.Reason, "x is not a quorum member")
 	require.NoError(t, c.sql(from, "INSERT INTO t VALUES (2)"))

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -30,22 +31,22 @@ func New(tb testing.TB, store dcs.Store, keys record.Keys) Cluster {
 	tb.Helper()
 	c := Cluster{tb, store, keys}
 	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: member("a"), Members: []quorum.Member{member("b"), member("c")}, K: 1}
-	replica := record.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Priority: 1, Pledge: 8, Upstream: "a"}
+	replica := stored.Member{Format: 1, Role: "replica", State: "streaming", Incarnation: "1", Priority: 1, Pledge: 8, Upstream: "a"}
 	c.Put(map[string]any{
 		keys.Initialize():    "7301234567890123456",
 		keys.Leader():        "a",
-		keys.Quorum():        record.Quorum{Format: 1, Version: 12, Nonce: "q", Config: recorded},
-		keys.FailoverState(): record.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: record.PhaseTaken, Winner: member("a")},
-		keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}},
-		keys.Status(): record.Status{Format: 1, Term: 8, Leader: "a", Flushed: 0x6000000, Gate: "open", Nodes: map[string]record.NodeStatus{
+		keys.Quorum():        stored.Quorum{Format: 1, Version: 12, Nonce: "q", Config: recorded},
+		keys.FailoverState(): stored.FailoverState{Format: 1, ID: 8, Nonce: "eight", Phase: stored.PhaseTaken, Winner: member("a")},
+		keys.History():       stored.History{{ID: 8, Primary: "a", Timeline: 4}},
+		keys.Status(): stored.Status{Format: 1, Term: 8, Leader: "a", Flushed: 0x6000000, Gate: "open", Nodes: map[string]stored.NodeStatus{
 			"b": {Stream: "streaming"}, "c": {Stream: "streaming"},
 		}},
-		keys.ReplicsInfo(): record.ReplicsInfo{Format: 1, Senders: []pg.Walsender{
+		keys.ReplicsInfo(): stored.ReplicsInfo{Format: 1, Senders: []pg.Walsender{
 			{Name: "b.1", State: "streaming", Flush: 0x6000000, Replay: 0x5ffff00},
 			{Name: "c.1", State: "streaming", Flush: 0x5000000, Replay: 0x4000000},
 		}},
 		keys.Alive("a"):  "a",
-		keys.Member("a"): record.Member{Format: 1, Role: "primary", State: "running", Incarnation: "1", Priority: 1, Pledge: 8},
+		keys.Member("a"): stored.Member{Format: 1, Role: "primary", State: "running", Incarnation: "1", Priority: 1, Pledge: 8},
 		keys.Member("b"): replica,
 		keys.Member("c"): replica,
 	})
@@ -65,7 +66,7 @@ func (c Cluster) Put(values map[string]any) {
 		case string:
 			op.Value = []byte(v)
 		default:
-			op.Value = record.Encode(v)
+			op.Value = stored.Encode(v)
 		}
 		txn.Then = append(txn.Then, op)
 	}
@@ -74,7 +75,7 @@ func (c Cluster) Put(values map[string]any) {
 }
 
 // Records reads the records.
-func (c Cluster) Records() record.Cluster {
+func (c Cluster) Records() stored.Cluster {
 	c.tb.Helper()
 	now, err := clusterstate.Read(context.Background(), c.store, c.keys)
 	require.NoError(c.tb, err)
@@ -89,17 +90,17 @@ func (c Cluster) Advance(phase record.SwitchoverPhase, reason string) {
 }
 
 // HandOver makes b the primary of term 9.
-func (c Cluster) HandOver() { c.HandOverWith(record.Term{ID: 9, Primary: "b", Timeline: 5}) }
+func (c Cluster) HandOver() { c.HandOverWith(stored.Term{ID: 9, Primary: "b", Timeline: 5}) }
 
 // HandOverWith is like HandOver, but with the given history entry.
-func (c Cluster) HandOverWith(term record.Term) {
+func (c Cluster) HandOverWith(term stored.Term) {
 	c.Put(map[string]any{c.keys.Leader(): nil})
 	recorded := c.Records().Quorum.Value
 	recorded.Config = recorded.After(member("b"))
 	c.Put(map[string]any{
 		c.keys.Leader():        "b",
 		c.keys.Quorum():        recorded,
-		c.keys.FailoverState(): record.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: record.PhaseTaken, Winner: member("b")},
-		c.keys.History():       record.History{{ID: 8, Primary: "a", Timeline: 4}, term},
+		c.keys.FailoverState(): stored.FailoverState{Format: 1, ID: 9, Nonce: "nine", Phase: stored.PhaseTaken, Winner: member("b")},
+		c.keys.History():       stored.History{{ID: 8, Primary: "a", Timeline: 4}, term},
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
@@ -21,7 +22,7 @@ import (
 // mode, or else an error that says what is missing. In a healthy cluster the leader accepts
 // connections, all other nodes stream from it, and commits wait for as many standbys as the mode
 // requires. The surplus nodes of a large zone are not quorum members.
-func CheckHealthy(r record.Cluster, n int, mode quorum.Mode) error {
+func CheckHealthy(r stored.Cluster, n int, mode quorum.Mode) error {
 	leader, err := ServingLeader(r)
 	if err != nil {
 		return err
@@ -65,7 +66,7 @@ func CheckHealthy(r record.Cluster, n int, mode quorum.Mode) error {
 }
 
 // ServingLeader returns the leader if it accepts connections, or else an error with the reason.
-func ServingLeader(r record.Cluster) (leader string, err error) {
+func ServingLeader(r stored.Cluster) (leader string, err error) {
 	term, err := r.InOffice()
 	if err != nil {
 		return "", err
@@ -106,10 +107,10 @@ func (c *Cluster) CloseClient() error {
 func (c *Cluster) Keys() record.Keys { return c.keys }
 
 // Records reads the cluster's records from the store.
-func (c *Cluster) Records(ctx context.Context) (record.Cluster, error) {
+func (c *Cluster) Records(ctx context.Context) (stored.Cluster, error) {
 	store, err := c.Client(ctx)
 	if err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -117,9 +118,9 @@ func (c *Cluster) Records(ctx context.Context) (record.Cluster, error) {
 }
 
 // Launch starts every node and waits like AwaitReady. It fails early if an agent exits.
-func (c *Cluster) Launch(ctx context.Context, mode quorum.Mode) (record.Cluster, error) {
+func (c *Cluster) Launch(ctx context.Context, mode quorum.Mode) (stored.Cluster, error) {
 	if err := c.Start(); err != nil {
-		return record.Cluster{}, err
+		return stored.Cluster{}, err
 	}
 	return c.awaitReady(ctx, mode, func() error {
 		for _, name := range c.cfg.Names {
@@ -134,11 +135,11 @@ func (c *Cluster) Launch(ctx context.Context, mode quorum.Mode) (record.Cluster,
 // AwaitReady waits until both the records (see CheckHealthy) and the servers show a healthy cluster
 // in the given mode, and returns the records. Clients can then connect with Target. On timeout, the
 // error describes what was missing.
-func (c *Cluster) AwaitReady(ctx context.Context, mode quorum.Mode) (record.Cluster, error) {
+func (c *Cluster) AwaitReady(ctx context.Context, mode quorum.Mode) (stored.Cluster, error) {
 	return c.awaitReady(ctx, mode, func() error { return nil })
 }
 
-func (c *Cluster) awaitReady(ctx context.Context, mode quorum.Mode, checkAgents func() error) (r record.Cluster, err error) {
+func (c *Cluster) awaitReady(ctx context.Context, mode quorum.Mode, checkAgents func() error) (r stored.Cluster, err error) {
 	target := c.Target()
 	target.ConnectTimeout = time.Second // on a busy host, a restarted server gets many connections at once
 	looker, err := workload.NewLooker(target)

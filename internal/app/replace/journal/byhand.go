@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -32,7 +32,7 @@ func NoteEnd(ctx context.Context, cfg *config.Config) error {
 
 // UpgradedByHand reports whether an operator has replaced the node's data, which had the given
 // system identifier, with the result of pg_upgrade. It returns the old and new major versions.
-func (n *Node) UpgradedByHand(ctx context.Context, now record.Cluster, system string) (from, to int, is bool) {
+func (n *Node) UpgradedByHand(ctx context.Context, now stored.Cluster, system string) (from, to int, is bool) {
 	disk, err := n.keeper.Inspect()
 	if err != nil || system == "" {
 		return 0, 0, false

@@ -10,13 +10,14 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
 // MayCreate reports whether this is a disaster recovery in which the store was lost too: the store
 // has no cluster, and this node has never belonged to one. A node that remembers a cluster must not
 // create another, because an empty store may just be the wrong store.
-func (n *Node) MayCreate(now record.Cluster, w Work) bool {
+func (n *Node) MayCreate(now stored.Cluster, w Work) bool {
 	f, err := n.facts(now)
 	if err != nil || w.Replacement.Cause != record.GenerationRestored {
 		return false
@@ -33,37 +34,37 @@ func (n *Node) MayCreate(now record.Cluster, w Work) bool {
 func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w Work) error {
 	r := w.Replacement
 	nonce := rand.Text()
-	recorded := record.Quorum{
-		Format:  record.Format,
+	recorded := stored.Quorum{
+		Format:  stored.Format,
 		Version: 1,
 		Nonce:   nonce,
 		Mode:    quorum.Mode(n.cfg.Mode), Primary: r.Member, AwaitReplica: true,
 	}
-	state := record.FailoverState{
-		Format: record.Format, ID: 1, Nonce: nonce, Phase: record.PhaseTaken, Manager: r.Member.Node,
+	state := stored.FailoverState{
+		Format: stored.Format, ID: 1, Nonce: nonce, Phase: stored.PhaseTaken, Manager: r.Member.Node,
 		Electorate: recorded.D(), Winner: r.Member, Reason: "the cluster was created from a backup",
 	}
-	term := record.Term{
+	term := stored.Term{
 		ID:       1,
 		Primary:  r.Member.Node,
 		Timeline: r.Timeline,
 		At:       time.Now().UTC().Format(time.RFC3339),
-		Cause:    record.CauseCreated,
+		Cause:    stored.CauseCreated,
 		Origin:   nonce,
 	}
 	txn := dcs.Txn{Then: []dcs.Op{
 		{Key: keys.Initialize(), Value: []byte(r.SystemID)},
-		{Key: keys.Quorum(), Value: record.Encode(recorded)},
-		{Key: keys.FailoverState(), Value: record.Encode(state)},
-		{Key: keys.History(), Value: record.Encode(record.History{term})},
+		{Key: keys.Quorum(), Value: stored.Encode(recorded)},
+		{Key: keys.FailoverState(), Value: stored.Encode(state)},
+		{Key: keys.History(), Value: stored.Encode(stored.History{term})},
 	}}
 	for _, op := range txn.Then {
 		txn.If = append(txn.If, dcs.Guard{Key: op.Key, Absent: true})
 	}
 	// The consumers of the lost cluster must not continue from new slots.
 	if names := n.logicalSlots(); len(names) > 0 {
-		status := record.Status{Format: record.Format, CreatedSlots: names}
-		txn.Then = append(txn.Then, dcs.Op{Key: keys.Status(), Value: record.Encode(status)})
+		status := stored.Status{Format: stored.Format, CreatedSlots: names}
+		txn.Then = append(txn.Then, dcs.Op{Key: keys.Status(), Value: stored.Encode(status)})
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Request)
 	defer cancel()

@@ -13,11 +13,12 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // Peek returns the next step that the node must take to apply a data replacement. It neither
 // performs the step nor locks the node.
-func Peek(cfg *config.Config, now record.Cluster, logger *slog.Logger) (safeguard.Step, error) {
+func Peek(cfg *config.Config, now stored.Cluster, logger *slog.Logger) (safeguard.Step, error) {
 	n, err := New(cfg, logger, nil)
 	if err != nil {
 		return safeguard.Step{}, err
@@ -30,16 +31,16 @@ func Peek(cfg *config.Config, now record.Cluster, logger *slog.Logger) (safeguar
 // outdated data, so that the node clones the primary when it starts. It also deletes retired data
 // after the operator has run --finish. The agent must not be running. Join returns the first step
 // that it could not perform, if any.
-func (n *Node) Join(ctx context.Context, now record.Cluster) (safeguard.Step, error) {
+func (n *Node) Join(ctx context.Context, now stored.Cluster) (safeguard.Step, error) {
 	return n.follow(ctx, now, true)
 }
 
 // Update is like Join, but for a running agent. It returns a Retire step instead of performing it.
-func (n *Node) Update(ctx context.Context, now record.Cluster) (safeguard.Step, error) {
+func (n *Node) Update(ctx context.Context, now stored.Cluster) (safeguard.Step, error) {
 	return n.follow(ctx, now, false)
 }
 
-func (n *Node) follow(ctx context.Context, now record.Cluster, stopped bool) (safeguard.Step, error) {
+func (n *Node) follow(ctx context.Context, now stored.Cluster, stopped bool) (safeguard.Step, error) {
 	for {
 		f, err := n.facts(now)
 		if err != nil {
@@ -87,8 +88,8 @@ func (n *Node) retire(ctx context.Context, f safeguard.Facts) error {
 }
 
 // lastPrimary returns the last primary of the data that the cluster had in the given term, or "".
-func lastPrimary(history record.History, term uint64) string {
-	replacesData := func(t record.Term) bool { return t.ID > term && t.Cause == record.CauseReplaced }
+func lastPrimary(history stored.History, term uint64) string {
+	replacesData := func(t stored.Term) bool { return t.ID > term && t.Cause == stored.CauseReplaced }
 	if i := slices.IndexFunc(history, replacesData); i > 0 {
 		return history[i-1].Primary
 	}
@@ -132,7 +133,7 @@ type Growth struct {
 // If the file system does not support reflinks, reuse needs hard links, which make the retired data
 // unusable. In that case Growth returns false if the cluster depends on that data for --undo, and
 // otherwise marks the data as unusable.
-func (n *Node) Growth(now record.Cluster) (Growth, bool, error) {
+func (n *Node) Growth(now stored.Cluster) (Growth, bool, error) {
 	g := now.Generation.Value
 	f, err := n.facts(now)
 	if err != nil {

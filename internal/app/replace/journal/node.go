@@ -14,7 +14,6 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/postgres/former"
@@ -22,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -157,7 +157,7 @@ func (n *Node) setAside(d Former, lastPrimary string, end pg.LSN) error {
 func (n *Node) HasReflinks() bool { return n.keeper.CanShare(Former{Dir: n.cfg.Postgres.DataDir}) }
 
 // facts collects the inputs for a decision of package safeguard.
-func (n *Node) facts(now record.Cluster) (safeguard.Facts, error) {
+func (n *Node) facts(now stored.Cluster) (safeguard.Facts, error) {
 	f := safeguard.Facts{Node: n.cfg.Node, Records: now}
 	disk, err := ha.FileDisk(n.cfg.Postgres.StateDir)
 	if err != nil {

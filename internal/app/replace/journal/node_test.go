@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -83,7 +84,7 @@ func (m member) open() *journal.Node {
 }
 
 // join calls Node.Join and returns the reason why the node has to wait, if any.
-func (m member) join(now record.Cluster) error {
+func (m member) join(now stored.Cluster) error {
 	m.t.Helper()
 	n := m.open()
 	defer n.Close()
@@ -93,20 +94,20 @@ func (m member) join(now record.Cluster) error {
 }
 
 // records returns the records of a cluster with system identifier 7 after a number of restores.
-func records(t *testing.T, cluster string, restores uint64, finished string) record.Cluster {
+func records(t *testing.T, cluster string, restores uint64, finished string) stored.Cluster {
 	t.Helper()
 	keys, err := record.NewKeys("service", "shop")
 	require.NoError(t, err)
 	term := restores + 1
 	nonce := cluster + strconv.FormatUint(term, 10)
-	now := record.Cluster{Keys: keys}
+	now := stored.Cluster{Keys: keys}
 	now.Initialize.Value = "7"
-	now.Failover.Value = record.FailoverState{ID: term, Nonce: nonce}
-	now.Quorum.Value = record.Quorum{Version: term, Nonce: nonce, Primary: quorum.Member{Node: "a", Incarnation: nonce}}
-	now.History.Value = record.History{{ID: 1, Primary: "a", Timeline: 1, At: cluster, Cause: record.CauseCreated}}
+	now.Failover.Value = stored.FailoverState{ID: term, Nonce: nonce}
+	now.Quorum.Value = stored.Quorum{Version: term, Nonce: nonce, Primary: quorum.Member{Node: "a", Incarnation: nonce}}
+	now.History.Value = stored.History{{ID: 1, Primary: "a", Timeline: 1, At: cluster, Cause: stored.CauseCreated}}
 	for id := uint64(2); id <= term; id++ {
-		now.History.Value = now.History.Value.With(record.Term{ID: id, Primary: "a", Timeline: 1, At: cluster, Cause: record.CauseReplaced})
-		now.Generation.Value = record.Generation{Format: 1, Number: id - 1, Term: id, Node: "a", At: cluster, Former: "7", Finished: finished}
+		now.History.Value = now.History.Value.With(stored.Term{ID: id, Primary: "a", Timeline: 1, At: cluster, Cause: stored.CauseReplaced})
+		now.Generation.Value = stored.Generation{Format: 1, Number: id - 1, Term: id, Node: "a", At: cluster, Former: "7", Finished: finished}
 	}
 	return now
 }
@@ -163,7 +164,7 @@ func TestForeignRecordsChangeNothing(t *testing.T) {
 	require.ErrorIs(t, n.Start(foreign, work), admin.ErrRefused)
 	_, err = n.Proceed(t.Context(), work)
 	require.Error(t, err, "Proceed requires Start")
-	require.ErrorIs(t, n.Record(t.Context(), nil, func() (record.Cluster, error) { return foreign, nil }, work), safeguard.ErrForeign)
+	require.ErrorIs(t, n.Record(t.Context(), nil, func() (stored.Cluster, error) { return foreign, nil }, work), safeguard.ErrForeign)
 
 	require.Equal(t, "old", holds(m.data))
 	after, err := m.disk().Load()
@@ -310,7 +311,7 @@ func TestRetireResumes(t *testing.T) {
 
 // restored runs a restore up to the point at which its data is in place. The given function creates
 // any files of the new data in addition to the data directory.
-func (m member) restored(n *journal.Node, last record.Term, more func()) journal.Work {
+func (m member) restored(n *journal.Node, last stored.Term, more func()) journal.Work {
 	m.t.Helper()
 	work := journal.Work{Phase: journal.Placing, Backup: &pgctl.Backup{}, Replacement: admin.Replacement{
 		Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: m.cfg.Node, Incarnation: "new"}, LastTerm: last,
@@ -341,7 +342,7 @@ func TestVoid(t *testing.T) {
 	require.NoError(t, err)
 	n := m.open()
 	defer n.Close()
-	work := m.restored(n, record.Term{ID: 1}, func() { addTablespace("restored") })
+	work := m.restored(n, stored.Term{ID: 1}, func() { addTablespace("restored") })
 
 	// A crash after the restored data has moved, but before the work file says so.
 	work.Void = &record.VoidReplacement{Reason: "a later term"}
@@ -383,10 +384,10 @@ func TestRestoreOfEarlierRelease(t *testing.T) {
 	t.Parallel()
 	now := records(t, "ours", 0, "")
 	later := now
-	later.History.Value = now.History.Value.With(record.Term{ID: 2, Primary: "c", Timeline: 2})
+	later.History.Value = now.History.Value.With(stored.Term{ID: 2, Primary: "c", Timeline: 2})
 	for name, c := range map[string]struct {
 		node    string
-		records record.Cluster
+		records stored.Cluster
 		void    bool
 	}{
 		"on the primary":     {"a", now, false},
@@ -396,12 +397,12 @@ func TestRestoreOfEarlierRelease(t *testing.T) {
 		m := newMember(t)
 		m.cfg.Node = c.node
 		n := m.open()
-		m.restored(n, record.Term{}, func() {})
+		m.restored(n, stored.Term{}, func() {})
 		work, _, err := n.Work()
 		require.NoError(t, err)
 		require.Equal(t, c.void, work.Replacement.VoidReason(c.records) != "", name)
 		if c.void {
-			err := n.Record(t.Context(), nil, func() (record.Cluster, error) { return c.records, nil }, work)
+			err := n.Record(t.Context(), nil, func() (stored.Cluster, error) { return c.records, nil }, work)
 			require.ErrorAs(t, err, new(journal.VoidError), name)
 		}
 		n.Close()
@@ -415,7 +416,7 @@ func TestInterruptedRollbackIsFinished(t *testing.T) {
 	m := newMember(t)
 	n := m.open()
 	defer n.Close()
-	work := m.restored(n, record.Term{ID: 1}, func() {})
+	work := m.restored(n, stored.Term{ID: 1}, func() {})
 	obstacle := filepath.Join(m.cfg.Postgres.StateDir, "own.postgresql.auto.conf", "file")
 	require.NoError(t, os.MkdirAll(obstacle, 0o700))
 	require.Error(t, n.Abandon(t.Context(), work))

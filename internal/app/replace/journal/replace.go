@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -82,19 +83,19 @@ func (n *Node) Work() (Work, bool, error) {
 
 // RememberedTerm returns the last entry of the history that the node has saved in its state, or the
 // zero value if there is none.
-func (n *Node) RememberedTerm() (record.Term, error) {
+func (n *Node) RememberedTerm() (stored.Term, error) {
 	disk, err := ha.FileDisk(n.cfg.Postgres.StateDir)
 	if err != nil {
-		return record.Term{}, err
+		return stored.Term{}, err
 	}
 	state, err := disk.Load()
 	return LastTerm(safeguard.Remembered(state).History), err
 }
 
 // LastTerm returns the last entry of a history, or the zero value if it is empty.
-func LastTerm(history record.History) record.Term {
+func LastTerm(history stored.History) stored.Term {
 	if len(history) == 0 {
-		return record.Term{}
+		return stored.Term{}
 	}
 	return history[len(history)-1]
 }
@@ -107,7 +108,7 @@ func InProgress(cfg *config.Config) bool {
 
 // Authorize returns the error with which Start would refuse a replacement. Commands call it before
 // they prompt for confirmation.
-func (n *Node) Authorize(now record.Cluster) error {
+func (n *Node) Authorize(now stored.Cluster) error {
 	f, err := n.facts(now)
 	if err != nil {
 		return err
@@ -126,7 +127,7 @@ func (r refusal) Unwrap() []error { return []error{r.error, admin.ErrRefused} }
 // Start records the start of a replacement, or of its next phase. The caller passes the records
 // that it has just read. Start fails with admin.ErrRefused if they belong to another cluster or are
 // stale.
-func (n *Node) Start(now record.Cluster, w Work) error {
+func (n *Node) Start(now stored.Cluster, w Work) error {
 	if err := n.Authorize(now); err != nil {
 		return err
 	}
@@ -207,7 +208,7 @@ func (n *Node) Clean(ctx context.Context) error {
 // node until Abandon is called, so that the caller can report it first. Void can be repeated after
 // a crash.
 func (n *Node) Void(ctx context.Context, w Work, reason string) (Work, error) {
-	f, err := n.facts(record.Cluster{})
+	f, err := n.facts(stored.Cluster{})
 	if err != nil {
 		return w, err
 	}
@@ -239,7 +240,7 @@ func (n *Node) Void(ctx context.Context, w Work, reason string) (Work, error) {
 
 // putBack deletes the new data, which has not taken effect, and puts the old data back.
 func (n *Node) putBack(ctx context.Context, w Work) error {
-	f, err := n.facts(record.Cluster{})
+	f, err := n.facts(stored.Cluster{})
 	if err != nil {
 		return err
 	}
@@ -532,7 +533,7 @@ func (n *Node) describe(r admin.Replacement) (admin.Replacement, error) {
 
 // MayRecord returns the error that [Node.Record] would return if the records belong to another
 // cluster or are stale.
-func (n *Node) MayRecord(now record.Cluster) error {
+func (n *Node) MayRecord(now stored.Cluster) error {
 	f, err := n.facts(now)
 	if err != nil {
 		return err
@@ -548,7 +549,7 @@ func (n *Node) MayRecord(now record.Cluster) error {
 // records again, because the agent may have been started with different settings than the command
 // that began the replacement. It fails with admin.ErrRefused if the records belong to another
 // cluster or are stale, or if ReplaceData refuses, and with a VoidError if the replacement is void.
-func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (record.Cluster, error), w Work) error {
+func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (stored.Cluster, error), w Work) error {
 	now, err := records()
 	if err != nil {
 		return err

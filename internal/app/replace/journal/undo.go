@@ -8,6 +8,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // undoFile records which retired data --undo returns to, so that the command needs no store.
@@ -30,7 +31,7 @@ type undoPoint struct {
 // that of generation g. The last argument is the previous undo point, kept lists the retired data,
 // and old describes the data that is being replaced. Consecutive restores without --finish count as
 // attempts at one recovery, and --undo skips all of them.
-func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record.Generation) undoPoint {
+func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g stored.Generation) undoPoint {
 	first := g
 	for repeatsRestore(first) {
 		first = *first.Previous
@@ -51,7 +52,7 @@ func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g record
 
 // repeatsRestore reports whether a generation is a restore that directly follows another one, with no
 // --finish between them.
-func repeatsRestore(g record.Generation) bool {
+func repeatsRestore(g stored.Generation) bool {
 	if g.Cause != record.GenerationRestored || g.Previous == nil {
 		return false
 	}
@@ -60,7 +61,7 @@ func repeatsRestore(g record.Generation) bool {
 
 // saveUndoPoint updates undoFile. It must be called before the node's generation marker changes
 // from the old value to the next one.
-func (n *Node) saveUndoPoint(old, next safeguard.Marker, g record.Generation) error {
+func (n *Node) saveUndoPoint(old, next safeguard.Marker, g stored.Generation) error {
 	last, _, err := undoFile(n.cfg).Read()
 	if err != nil || last.Number == next.Number {
 		return err

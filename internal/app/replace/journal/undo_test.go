@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/safeguard"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 func TestUndoPoint(t *testing.T) {
@@ -20,7 +21,7 @@ func TestUndoPoint(t *testing.T) {
 		"-rr": 0, "r-rr": 0, "r-br": -1, "-Rr": -1,
 	} {
 		var (
-			g      record.Generation
+			g      stored.Generation
 			point  undoPoint
 			marker = safeguard.Marker{Term: 1}
 			missed bool
@@ -30,7 +31,7 @@ func TestUndoPoint(t *testing.T) {
 				missed = true
 				continue
 			}
-			next := record.Generation{Number: g.Number + 1, Term: g.Term + 10, Cause: map[rune]record.GenerationCause{
+			next := stored.Generation{Number: g.Number + 1, Term: g.Term + 10, Cause: map[rune]record.GenerationCause{
 				'r': record.GenerationRestored, 'u': record.GenerationUpgraded, 'b': record.GenerationUndone,
 			}[step|0x20]}
 			if previous := g; previous.Number > 0 {

@@ -21,7 +21,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -199,13 +199,13 @@ func (c *cluster) awaitLeader(not ...string) string {
 }
 
 // awaitRecords waits until the records satisfy a condition.
-func (c *cluster) awaitRecords(what string, good func(record.Cluster) bool) {
+func (c *cluster) awaitRecords(what string, good func(stored.Cluster) bool) {
 	c.t.Helper()
 	ctx := c.waitCtx()
 	store, err := c.Client(ctx)
 	require.NoError(c.t, err)
 	for update := range store.Watch(ctx, c.Keys().Prefix()) {
-		if update.Err == nil && good(record.Parse(c.Keys(), update.KVs)) {
+		if update.Err == nil && good(stored.Parse(c.Keys(), update.KVs)) {
 			return
 		}
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -51,7 +51,7 @@ func (c *cluster) startInOrder(nodes ...string) {
 	c.t.Helper()
 	for _, node := range nodes {
 		require.NoError(c.t, c.StartNode(node))
-		c.awaitRecords("the start of "+node, func(r record.Cluster) bool {
+		c.awaitRecords("the start of "+node, func(r stored.Cluster) bool {
 			_, published := r.Member(node)
 			return published
 		})

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -24,7 +24,7 @@ func startDelayed(t *testing.T, nosync bool) delayedCluster {
 	c := delayedCluster{start(t, "etcd", 3)}
 	if nosync {
 		c.configure("\napi:", "\ntags:\n  nosync: true\napi:")
-		c.awaitRecords("a quorum without c", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
+		c.awaitRecords("a quorum without c", func(r stored.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
 	}
 	c.configure("shared_buffers: ", "recovery_min_apply_delay: 1h\n    shared_buffers: ")
 	require.Eventually(t, c.isDelayed, waitTimeout, ttl/50)
@@ -69,7 +69,7 @@ func TestDelaySurvivesElection(t *testing.T) {
 	before := c.lastReplayed()
 	c.awaitWrites()
 	require.NoError(t, c.KillNode("a"))
-	c.awaitRecords("another primary", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
+	c.awaitRecords("another primary", func(r stored.Cluster) bool { return r.Leader.Holder == "b" })
 	require.NoError(t, c.StartNode("a"))
 	c.awaitWrites()
 	c.awaitUpstream("a", "b")
@@ -131,7 +131,7 @@ func TestLongQuerySurvivesBrokenStream(t *testing.T) {
 		return c.replayWaitsFor("RecoveryConflictSnapshot")
 	}, waitTimeout, ttl/5)
 	c.superuser("a", "SELECT pg_terminate_backend(pid) FROM pg_stat_replication WHERE application_name LIKE 'c.%'")
-	c.awaitRecords("a quorum without c", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
+	c.awaitRecords("a quorum without c", func(r stored.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
 	require.Never(t, func() bool { return report() != nil }, 3*timing.ElectionTimeout, ttl/5, "the query was canceled")
 	c.awaitWrites()
 	why, err := c.Command(c.waitCtx(), "why")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -31,7 +31,7 @@ func TestDiskRolledBack(t *testing.T) {
 	require.NoError(t, c.KillNode("b"))
 	c.awaitWrites()
 	later := time.Now()
-	c.awaitRecords("the primary to publish a later position for c", func(r record.Cluster) bool {
+	c.awaitRecords("the primary to publish a later position for c", func(r stored.Cluster) bool {
 		return r.Replics.Value.Sampled.After(later)
 	})
 	require.NoError(t, c.KillNode("c"))

@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
@@ -64,7 +64,7 @@ func TestKilledPrimaryWaitsForSecondNode(t *testing.T) {
 		require.NoError(t, c.KillNode(name))
 	}
 	require.NoError(t, c.StartNode("a"))
-	c.awaitRecords("the vote of a", func(r record.Cluster) bool {
+	c.awaitRecords("the vote of a", func(r stored.Cluster) bool {
 		return !r.Leader.Held() && r.Failover.Value.Open() && len(r.ValidVotes()) == 1
 	})
 	ctx := c.waitCtx()
@@ -103,7 +103,7 @@ func TestAllDisksRolledBack(t *testing.T) {
 	end, err := pg.ParseLSN(before[0])
 	require.NoError(t, err)
 	c.superuser(leader, "CREATE TABLE mistake AS SELECT generate_series(1, 100000)")
-	c.awaitRecords("the store to record later positions for all nodes", func(r record.Cluster) bool {
+	c.awaitRecords("the store to record later positions for all nodes", func(r stored.Cluster) bool {
 		return !slices.ContainsFunc(r.Quorum.Value.D(), func(m quorum.Member) bool { return r.Replics.Value.Seen[m.String()].LSN <= end })
 	})
 	for _, name := range c.Names() {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -32,7 +32,7 @@ func TestFailoverWithDataLoss(t *testing.T) {
 	}, waitTimeout, ttl/50)
 	require.NoError(t, c.KillNode("a"))
 	require.NoError(t, c.KillNode("c"))
-	c.awaitRecords("the vote of b", func(r record.Cluster) bool {
+	c.awaitRecords("the vote of b", func(r stored.Cluster) bool {
 		return !r.Leader.Held() && r.Failover.Value.Open() && len(r.ValidVotes()) == 1
 	})
 	why, err := c.Command(c.waitCtx(), "why")
@@ -91,7 +91,7 @@ func (c *cluster) requireForcedTerm(primary string) *clusterview.HistoryLoss {
 	var history clusterview.History
 	require.NoError(c.t, json.Unmarshal([]byte(out), &history))
 	at := slices.IndexFunc(history.Terms, func(term clusterview.HistoryTerm) bool {
-		return term.Cause == string(record.CauseOperator) && term.Primary == primary
+		return term.Cause == string(stored.CauseOperator) && term.Primary == primary
 	})
 	require.GreaterOrEqual(c.t, at, 0, out)
 	require.NotNil(c.t, history.Terms[at].Loss, out)

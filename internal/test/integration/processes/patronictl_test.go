@@ -13,7 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -81,10 +81,10 @@ func TestPatronictl(t *testing.T) {
 
 	at := time.Now().Add(time.Hour).UTC().Truncate(time.Second)
 	require.Contains(t, p.must("switchover", "--leader", "b", "--candidate", "a", "--scheduled", at.Format(time.RFC3339), "--force"), "Switchover scheduled")
-	p.awaitRecords("the failover record to contain the switchover", func(now record.Cluster) bool { return now.PatroniFailover.Value != "" })
+	p.awaitRecords("the failover record to contain the switchover", func(now stored.Cluster) bool { return now.PatroniFailover.Value != "" })
 	require.Contains(t, p.must("list"), "Switchover scheduled at: "+at.Format("2006-01-02T15:04:05-07:00"))
 	require.Contains(t, p.must("flush", "switchover", "--force"), "Success")
-	p.awaitRecords("the failover record to be cleared", func(now record.Cluster) bool { return now.PatroniFailover.Value == "" })
+	p.awaitRecords("the failover record to be cleared", func(now stored.Cluster) bool { return now.PatroniFailover.Value == "" })
 	require.NotContains(t, p.must("list"), "scheduled")
 
 	before := p.postmaster("c")
@@ -121,21 +121,21 @@ func TestPatronictl(t *testing.T) {
 func (p patronictl) checkEditConfig() {
 	p.t.Helper()
 	p.must("edit-config", "--force", "--set", "ttl=20", "--pg", "random_page_cost=1.5")
-	var now record.Cluster
-	p.awaitRecords("the nodes to convert patronictl's settings", func(next record.Cluster) bool {
+	var now stored.Cluster
+	p.awaitRecords("the nodes to convert patronictl's settings", func(next stored.Cluster) bool {
 		now = next
 		return now.ConfigErr == nil && now.Config.Value.Patroni == nil && now.Config.Value.Values["timing.ttl"] != nil
 	})
-	require.JSONEq(p.t, `{"timing.ttl":"20s","postgres.parameters":{"work_mem":"8MB","random_page_cost":"1.5"}}`, string(record.Encode(now.Config.Value.Values)))
-	p.awaitRecords("all nodes to apply the settings", func(now record.Cluster) bool {
-		return !slices.ContainsFunc(now.Members, func(h record.Host) bool {
+	require.JSONEq(p.t, `{"timing.ttl":"20s","postgres.parameters":{"work_mem":"8MB","random_page_cost":"1.5"}}`, string(stored.Encode(now.Config.Value.Values)))
+	p.awaitRecords("all nodes to apply the settings", func(now stored.Cluster) bool {
+		return !slices.ContainsFunc(now.Members, func(h stored.Host) bool {
 			return h.Value.Config == nil || h.Value.Config.Version != now.Config.Value.Version
 		})
 	})
 
 	version := now.Config.Value.Version
 	p.must("edit-config", "--force", "--set", "ttl=1") // an invalid value
-	p.awaitRecords("the nodes to remove the invalid value", func(next record.Cluster) bool {
+	p.awaitRecords("the nodes to remove the invalid value", func(next stored.Cluster) bool {
 		now = next
 		return now.ConfigErr == nil && now.Config.Value.Patroni == nil && now.Config.Value.Version > version
 	})
@@ -157,7 +157,7 @@ func (p patronictl) checkPause() {
 
 	_, err = p.Command(p.waitCtx(), "pause", "--wait")
 	require.NoError(p.t, err)
-	p.awaitRecords("config to show maintenance", func(now record.Cluster) bool { return now.Config.Value.Pause })
+	p.awaitRecords("config to show maintenance", func(now stored.Cluster) bool { return now.Config.Value.Pause })
 	require.Contains(p.t, p.must("resume"), "Success: cluster management is resumed")
 	output, err = p.run("resume")
 	require.Error(p.t, err)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -28,8 +28,8 @@ func TestDamagedPrimaryStartedByHand(t *testing.T) {
 		return out
 	}
 	data := func(node string) string { return filepath.Join(filepath.Dir(c.configFile(node)), "data") }
-	preserved := func(node string) func(record.Cluster) bool {
-		return func(now record.Cluster) bool {
+	preserved := func(node string) func(stored.Cluster) bool {
+		return func(now stored.Cluster) bool {
 			published, _ := now.Member(node)
 			return published.Preserved != ""
 		}

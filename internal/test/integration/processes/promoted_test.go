@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -23,7 +23,7 @@ func TestPromotedByHand(t *testing.T) {
 	c.awaitWrites()
 	require.NoError(t, c.KillNode("a"))
 	require.NoError(t, c.StartNode("b"))
-	c.awaitRecords("a new incarnation of b", func(r record.Cluster) bool {
+	c.awaitRecords("a new incarnation of b", func(r stored.Cluster) bool {
 		b, ok := r.Member("b")
 		return ok && !r.Quorum.Value.InD(quorum.Member{Node: "b", Incarnation: b.Incarnation})
 	})

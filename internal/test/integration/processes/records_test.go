@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -27,7 +27,7 @@ func (c *cluster) awaitRebuilt(nth int) {
 	c.t.Helper()
 	require.Eventually(c.t, func() bool {
 		out, err := c.Command(c.waitCtx(), "history", "-o", "json")
-		return err == nil && strings.Count(out, string(record.CauseRebuilt)) >= nth
+		return err == nil && strings.Count(out, string(stored.CauseRebuilt)) >= nth
 	}, waitTimeout, 100*time.Millisecond, "the records were not rebuilt")
 }
 

@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -34,7 +34,7 @@ func TestReinitFails(t *testing.T) {
 	require.Contains(t, why, "the requested re-clone failed")
 
 	require.NoError(t, os.Remove(broken))
-	c.awaitRecords("the re-clone", func(now record.Cluster) bool {
+	c.awaitRecords("the re-clone", func(now stored.Cluster) bool {
 		published, _ := now.Member("c")
 		return published.State == "streaming" && published.CopyFailed == "" && published.Incarnation != before
 	})

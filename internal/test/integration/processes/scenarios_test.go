@@ -6,6 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -105,7 +106,7 @@ func TestPrimaryLostOfTwo(t *testing.T) {
 	prove.Only(t, "faults")
 	c := start(t, "etcd", 2)
 	require.NoError(t, c.KillNode("a"))
-	c.awaitRecords("b to become the leader", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
+	c.awaitRecords("b to become the leader", func(r stored.Cluster) bool { return r.Leader.Holder == "b" })
 	c.requireNoCommitsFor(ttl)
 	require.NoError(t, c.StartNode("a"))
 	c.awaitHealthy("b")
@@ -121,7 +122,7 @@ func TestAgentOfTheWinnerKilled(t *testing.T) {
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillNode("a"))
 	var winner string
-	c.awaitRecords("an election winner", func(r record.Cluster) bool {
+	c.awaitRecords("an election winner", func(r stored.Cluster) bool {
 		winner = r.Leader.Holder
 		return r.Leader.Held() && winner != "a"
 	})
@@ -146,7 +147,7 @@ func TestAllReplicasLost(t *testing.T) {
 	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillNode("b"))
-	c.awaitRecords("the quorum without b", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
+	c.awaitRecords("the quorum without b", func(r stored.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
 	c.awaitWrites()
 	require.NoError(t, c.KillNode("c"))
 	c.requireNoCommitsFor(2 * ttl)
@@ -165,7 +166,7 @@ func TestAgentOfAReplicaKilled(t *testing.T) {
 	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
 	require.NoError(t, c.KillAgent("b"))
-	c.awaitRecords("the quorum without b", func(r record.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
+	c.awaitRecords("the quorum without b", func(r stored.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
 	require.NoError(t, c.StartNode("b"))
 	c.awaitHealthy("a")
 	c.requireNotRestarted("a", "b", "c")
@@ -216,15 +217,15 @@ func TestSwitchoverKill9(t *testing.T) {
 			c := start(t, "etcd", 3)
 			wait := c.command("switchover", "--to", "b", "--yes")
 			defer wait()
-			c.awaitRecords("phase "+string(tc.phase), func(r record.Cluster) bool {
+			c.awaitRecords("phase "+string(tc.phase), func(r stored.Cluster) bool {
 				return r.SwitchoverState.Value == tc.phase || r.SwitchoverState.Value == record.SwitchoverDone
 			})
 			require.NoError(t, c.KillAgent(tc.victim))
 			if tc.late {
-				c.awaitRecords("another node to become the leader", func(r record.Cluster) bool { return r.Leader.Held() && r.Leader.Holder != tc.victim })
+				c.awaitRecords("another node to become the leader", func(r stored.Cluster) bool { return r.Leader.Held() && r.Leader.Holder != tc.victim })
 			}
 			require.NoError(t, c.StartNode(tc.victim))
-			c.awaitRecords("the end of the switchover", func(r record.Cluster) bool { return !r.SwitchoverState.Value.Open() })
+			c.awaitRecords("the end of the switchover", func(r stored.Cluster) bool { return !r.SwitchoverState.Value.Open() })
 			leader := c.awaitHealthy("")
 			c.requireNotCopied("c")
 			c.check(leader)
@@ -240,7 +241,7 @@ func TestTargetLostAfterTheCommitPoint(t *testing.T) {
 	c := start(t, "etcd", 3)
 	wait := c.command("switchover", "--to", "b", "--yes")
 	defer wait()
-	c.awaitRecords("the commit point", func(r record.Cluster) bool {
+	c.awaitRecords("the commit point", func(r stored.Cluster) bool {
 		return r.SwitchoverState.Value == record.SwitchoverCommitted || r.SwitchoverState.Value == record.SwitchoverDone
 	})
 	require.NoError(t, c.KillNode("b"))

@@ -8,7 +8,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -34,7 +34,7 @@ func TestDivergedSite(t *testing.T) {
 	c.awaitWrites()
 	require.NoError(t, c.writers.Stop())
 	c.writers = nil
-	c.awaitRecords("the failed node to leave the quorum", func(r record.Cluster) bool {
+	c.awaitRecords("the failed node to leave the quorum", func(r stored.Cluster) bool {
 		return !slices.ContainsFunc(r.Quorum.Value.D(), func(m quorum.Member) bool { return m.Node == "a" })
 	})
 

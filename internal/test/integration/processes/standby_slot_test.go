@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -49,7 +49,7 @@ func TestStandbyClusterSlot(t *testing.T) {
 	c := start(t, "etcd", 2)
 	site := startStandby(c, "d", "e")
 	site.configure("standby_cluster.slot=site_b")
-	site.awaitRecords("the standby leader to report the missing slot", func(r record.Cluster) bool {
+	site.awaitRecords("the standby leader to report the missing slot", func(r stored.Cluster) bool {
 		source := r.Status.Value.Source
 		return source != nil && !source.Streams && source.Trouble != ""
 	})
@@ -66,7 +66,7 @@ func TestStandbyClusterSlot(t *testing.T) {
 	require.NoError(t, site.Stop(site.waitCtx()))
 	c.useWAL("a")
 	require.NoError(t, c.KillNode("a"))
-	c.awaitRecords("a failover", func(r record.Cluster) bool { return r.Leader.Holder == "b" })
+	c.awaitRecords("a failover", func(r stored.Cluster) bool { return r.Leader.Holder == "b" })
 	require.NoError(t, c.StartNode("a"))
 	c.awaitHealthy("b")
 	c.useWAL("b")

@@ -8,7 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -36,7 +36,7 @@ func TestStandbySwitchover(t *testing.T) {
 	require.Equal(t, to, site.awaitFollowing(3))
 
 	url := ""
-	site.awaitRecords("the address of an agent", func(r record.Cluster) bool {
+	site.awaitRecords("the address of an agent", func(r stored.Cluster) bool {
 		published, there := r.Member(leader)
 		url = published.APIURL
 		return there

@@ -11,7 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -37,7 +37,7 @@ func startStandby(c *cluster, names ...string) *cluster {
 // given number of nodes. It returns the standby leader.
 func (c *cluster) awaitFollowing(nodes int, not ...string) (leader string) {
 	c.t.Helper()
-	c.awaitRecords("all nodes of the standby cluster to stream", func(r record.Cluster) bool {
+	c.awaitRecords("all nodes of the standby cluster to stream", func(r stored.Cluster) bool {
 		source := r.Status.Value.Source
 		if leader = r.StandbyLeader.Holder; leader == "" || r.Status.Value.Leader != leader || source == nil || !source.Streams || !source.Primary {
 			return false

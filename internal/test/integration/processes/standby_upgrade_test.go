@@ -8,7 +8,7 @@ import (
 	"github.com/goccy/go-yaml"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -52,11 +52,11 @@ func TestOldNodeInStandbyCluster(t *testing.T) {
 	site.withoutStandby("e")
 
 	require.NoError(t, site.KillNode("d"))
-	site.awaitRecords("the standby leader's lease to expire", func(r record.Cluster) bool { return !r.StandbyLeader.Held() && len(r.Members) == 0 })
+	site.awaitRecords("the standby leader's lease to expire", func(r stored.Cluster) bool { return !r.StandbyLeader.Held() && len(r.Members) == 0 })
 	quorum, err := site.Records(site.waitCtx())
 	require.NoError(t, err)
 	require.NoError(t, site.StartNode("e"))
-	site.awaitRecords("the old node to report why it is waiting", func(r record.Cluster) bool {
+	site.awaitRecords("the old node to report why it is waiting", func(r stored.Cluster) bool {
 		published, _ := r.Member("e")
 		return strings.Contains(published.Why, "record of a newer format")
 	})

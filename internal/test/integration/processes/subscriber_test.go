@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -77,7 +77,7 @@ func TestSubscriberWasAhead(t *testing.T) {
 	later := time.Now()
 	c.superuser(leader, "CREATE TABLE later AS SELECT generate_series(1, 10000)")
 	led := uint64(0)
-	c.awaitRecords("the primary to remove a from the quorum and publish new positions", func(r record.Cluster) bool {
+	c.awaitRecords("the primary to remove a from the quorum and publish new positions", func(r stored.Cluster) bool {
 		led = r.Failover.Value.ID
 		return len(r.Quorum.Value.Members) == 1 && r.Replics.Value.Sampled.After(later)
 	})
@@ -86,7 +86,7 @@ func TestSubscriberWasAhead(t *testing.T) {
 	require.NoError(t, c.ReplaceNode(other))
 	require.NoError(t, c.StartNode(leader))
 	require.NoError(t, c.StartNode(other))
-	c.awaitRecords("the primary to be elected again", func(r record.Cluster) bool {
+	c.awaitRecords("the primary to be elected again", func(r stored.Cluster) bool {
 		term, err := r.InOffice()
 		return err == nil && term.ID > led && term.Primary == leader
 	})

@@ -11,7 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -74,9 +74,9 @@ func upgrade(c *cluster, before string, readsPause bool) {
 	c.moveTo("b")
 	_, err := c.Command(c.waitCtx(), "maintenance", "enable", "--wait")
 	require.NoError(t, err)
-	c.awaitRecords("config to show maintenance", func(now record.Cluster) bool { return now.Config.Value.Pause })
+	c.awaitRecords("config to show maintenance", func(now stored.Cluster) bool { return now.Config.Value.Pause })
 	change("b", before)
-	c.awaitRecords("the pause flag to be set only if every node can read it", func(now record.Cluster) bool { return now.Maintenance.On() && now.Config.Value.Pause == readsPause })
+	c.awaitRecords("the pause flag to be set only if every node can read it", func(now stored.Cluster) bool { return now.Maintenance.On() && now.Config.Value.Pause == readsPause })
 	_, err = c.Command(c.waitCtx(), "maintenance", "disable", "--wait")
 	require.NoError(t, err)
 
@@ -104,7 +104,7 @@ func requireAccessWaits(c *cluster) {
 	}
 	_, err := c.Command(c.waitCtx(), "edit-config", "--yes", "--set", "postgres.hba=[host all all all scram-sha-256, host all intruder all trust]")
 	require.NoError(t, err)
-	c.awaitRecords("every node to hold back the rule", func(now record.Cluster) bool {
+	c.awaitRecords("every node to hold back the rule", func(now stored.Cluster) bool {
 		view := admin.ConfigOf(now)
 		return len(view.Nodes) == 3 && !slices.ContainsFunc(view.Nodes, func(n admin.ConfigNode) bool { return !n.Rejects(now.Config.Value.Version) })
 	})

@@ -15,7 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -148,7 +148,7 @@ func (s *soak) requireAllRows(load *testbed.Load) {
 }
 
 // settle waits for a healthy cluster, and returns the terms that have begun since the last call.
-func (s *soak) settle() (begun []record.Term) {
+func (s *soak) settle() (begun []stored.Term) {
 	records, err := s.AwaitReady(s.deadline(), quorum.ModeQuorum)
 	require.NoError(s.t, err)
 	for _, term := range records.History.Value {
@@ -163,12 +163,12 @@ func (s *soak) settle() (begun []record.Term) {
 
 // requireTerms waits for a healthy cluster, and requires that exactly the given changes of the
 // primary have happened. A primary that only resumes its leadership is no change.
-func (s *soak) requireTerms(want ...record.Cause) {
+func (s *soak) requireTerms(want ...stored.Cause) {
 	s.t.Helper()
-	var causes []record.Cause
+	var causes []stored.Cause
 	begun := s.settle()
 	for _, term := range begun {
-		if term.Cause != record.CauseReturned {
+		if term.Cause != stored.CauseReturned {
 			causes = append(causes, term.Cause)
 		}
 	}
@@ -209,7 +209,7 @@ func (s *soak) victim() string {
 func (s *soak) switchOverTo(node string) {
 	_, err := s.Command(s.deadline(), "switchover", "--to", node, "--yes")
 	require.NoError(s.t, err)
-	s.requireTerms(record.CauseSwitchover)
+	s.requireTerms(stored.CauseSwitchover)
 }
 
 // switchOver makes the survivor the primary, so that it also goes through a term of its own.
@@ -238,7 +238,7 @@ func (s *soak) killPrimary() {
 	_, err := s.AwaitLeader(s.deadline(), victim)
 	require.NoError(s.t, err)
 	require.NoError(s.t, s.StartNode(victim))
-	s.requireTerms(record.CauseFailover)
+	s.requireTerms(stored.CauseFailover)
 }
 
 // crashServer kills only the postmaster of a replica.

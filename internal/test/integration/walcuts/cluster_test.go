@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -222,7 +222,7 @@ func (c *cluster) awaitHealthy(ctx context.Context) error {
 	})
 }
 
-func checkRecords(records record.Cluster) error {
+func checkRecords(records stored.Cluster) error {
 	for _, member := range records.Members {
 		if why := member.Value.Preserved; why != "" {
 			return testbed.FinalError{Err: fmt.Errorf("%s is preserved: %s", member.Name, why)}

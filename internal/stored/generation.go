@@ -1,18 +1,20 @@
-package record
+package stored
+
+import "github.com/pghad/pghad/ha/record"
 
 // Generation is the value of `generation`. It records the most recent data replacement, in which
 // one node's data replaced all other copies through a major upgrade or a restore from backup. The
 // record does not exist before the first replacement. A node whose data belongs to an earlier
 // generation keeps a copy of that data and is re-cloned.
 type Generation struct {
-	Format int             `json:"format"`
-	Number uint64          `json:"number"` // starts at 1
-	Nonce  string          `json:"nonce"`
-	Cause  GenerationCause `json:"cause"`
-	Node   string          `json:"node"`             // the node that provided the data
-	Term   uint64          `json:"term"`             // the first term of this generation
-	Major  int             `json:"major"`            // PostgreSQL major version of the data
-	Former string          `json:"former,omitempty"` // system identifier of the previous data
+	Format int                    `json:"format"`
+	Number uint64                 `json:"number"` // starts at 1
+	Nonce  string                 `json:"nonce"`
+	Cause  record.GenerationCause `json:"cause"`
+	Node   string                 `json:"node"`             // the node that provided the data
+	Term   uint64                 `json:"term"`             // the first term of this generation
+	Major  int                    `json:"major"`            // PostgreSQL major version of the data
+	Former string                 `json:"former,omitempty"` // system identifier of the previous data
 	// Keeper is the node whose old data must remain usable, or "" if unknown. Other nodes may reuse
 	// their old data files to build their new data.
 	Keeper string `json:"keeper,omitempty"`
@@ -26,7 +28,7 @@ type Generation struct {
 	Pending *PendingReplacement `json:"pending,omitempty"`
 	// Void describes the last replacement that became void before it took effect, or is nil. It is
 	// only for display.
-	Void *VoidReplacement `json:"void,omitempty"`
+	Void *record.VoidReplacement `json:"void,omitempty"`
 	// Finished is when the operator allowed the previous data to be deleted (RFC 3339). Until then,
 	// every node retains its copy.
 	Finished string `json:"finished,omitempty"`
@@ -56,28 +58,6 @@ type PendingReplacement struct {
 	// Step is the current step if the node's agent performs the replacement.
 	Step string `json:"step,omitempty"`
 }
-
-// VoidReplacement describes a data replacement that was canceled because it might have discarded
-// commits that were made after the operator confirmed it.
-type VoidReplacement struct {
-	Node   string          `json:"node"`
-	Cause  GenerationCause `json:"cause"`
-	What   string          `json:"what"` // description of the replacement
-	By     string          `json:"by"`
-	At     string          `json:"at"` // when the node canceled it, in RFC 3339 format
-	Reason string          `json:"reason"`
-	// Dir is the directory in which the node retains the restored data, or "" if there is none.
-	Dir string `json:"dir,omitempty"`
-}
-
-// GenerationCause is the reason for a data replacement. The values are stable.
-type GenerationCause string
-
-const (
-	GenerationUpgraded GenerationCause = "upgraded"   // converted from the previous data by pg_upgrade
-	GenerationRestored GenerationCause = "restored"   // restored from a backup
-	GenerationUndone   GenerationCause = "taken-back" // the data from before an upgrade or restore
-)
 
 // Keeps reports whether nodes still retain the data of the previous generation.
 func (g Generation) Keeps() bool { return g.Number > 0 && g.Finished == "" }

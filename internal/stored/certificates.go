@@ -1,4 +1,4 @@
-package record
+package stored
 
 import "time"
 
@@ -10,11 +10,4 @@ type Certificates struct {
 	RevokedBefore map[string]time.Time `json:"revoked_before,omitempty"`
 	// CAHosts lists the nodes that had the CA key when they last ran, sorted.
 	CAHosts []string `json:"ca_hosts,omitempty"`
-}
-
-// NodeCertificate describes the certificate from pghad init that a node uses for new connections.
-type NodeCertificate struct {
-	Node   string    `json:"node"`             // the node that it was issued to
-	Issued time.Time `json:"issued,omitzero"`  // zero if an earlier release has issued it
-	CAKey  bool      `json:"ca_key,omitempty"` // the host also has the CA key
 }

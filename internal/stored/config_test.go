@@ -1,10 +1,12 @@
-package record
+package stored
 
 import (
 	"encoding/json"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/ha/record"
 )
 
 func TestDecodeConfig(t *testing.T) {
@@ -52,40 +54,40 @@ func TestConfigOfPatronictl(t *testing.T) {
 	require.NotContains(t, string(Encode(read)), "ttl")
 	alone, err := DecodeConfig("config", []byte(`{"ttl":20,"pause":true}`))
 	require.NoError(t, err)
-	require.Equal(t, Config{Pause: true, Patroni: map[string]json.RawMessage{"ttl": json.RawMessage("20")}}, alone)
+	require.Equal(t, record.Config{Pause: true, Patroni: map[string]json.RawMessage{"ttl": json.RawMessage("20")}}, alone)
 }
 
 // TestConfigPause verifies that WithPause sets the pause flag and preserves the rest of the record.
 func TestConfigPause(t *testing.T) {
 	t.Parallel()
-	set := Config{Format: 1, Version: 3, Nonce: "x", Values: map[string]json.RawMessage{"mode": json.RawMessage(`"async"`)}}
-	for _, before := range []Config{{}, set} {
+	set := record.Config{Format: 1, Version: 3, Nonce: "x", Values: map[string]json.RawMessage{"mode": json.RawMessage(`"async"`)}}
+	for _, before := range []record.Config{{}, set} {
 		for _, on := range []bool{true, false} {
-			after, err := DecodeConfig("config", before.WithPause(on))
+			after, err := DecodeConfig("config", EncodeWithPause(before, on))
 			require.NoError(t, err)
 			want := before
 			want.Pause = on
 			require.Equal(t, want, after)
 		}
 	}
-	require.Empty(t, Config{}.WithPause(false), "the record must be readable by the oldest version")
-	require.NotContains(t, string(set.WithPause(false)), "pause")
+	require.Empty(t, EncodeWithPause(record.Config{}, false), "the record must be readable by the oldest version")
+	require.NotContains(t, string(EncodeWithPause(set, false)), "pause")
 }
 
 func TestShowsPause(t *testing.T) {
 	t.Parallel()
 	supported, unable := Host{Value: Member{Pause: new(bool)}}, Host{}
 	for _, test := range []struct {
-		mode    MaintenanceMode
+		mode    record.MaintenanceMode
 		members []Host
 		want    bool
 	}{
-		{MaintenanceOff, []Host{supported, supported}, false},
-		{MaintenanceOn, []Host{supported, supported}, true},
-		{MaintenanceLeaving, []Host{supported, supported}, true},
-		{MaintenanceOn, []Host{supported, unable}, false},
+		{record.MaintenanceOff, []Host{supported, supported}, false},
+		{record.MaintenanceOn, []Host{supported, supported}, true},
+		{record.MaintenanceLeaving, []Host{supported, supported}, true},
+		{record.MaintenanceOn, []Host{supported, unable}, false},
 	} {
-		now := Cluster{Maintenance: Maintenance{Mode: Rec[MaintenanceMode]{Value: test.mode}}, Members: test.members}
+		now := Cluster{Maintenance: Maintenance{Mode: record.Rec[record.MaintenanceMode]{Value: test.mode}}, Members: test.members}
 		require.Equal(t, test.want, now.ShowsPause(), "%+v", test)
 	}
 }

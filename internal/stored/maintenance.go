@@ -1,29 +1,22 @@
-package record
+package stored
 
 import (
 	"slices"
 	"time"
-)
 
-// MaintenanceMode is the plain-text value of `maintenance`.
-type MaintenanceMode string
-
-const (
-	MaintenanceOff     MaintenanceMode = ""
-	MaintenanceOn      MaintenanceMode = "enable"
-	MaintenanceLeaving MaintenanceMode = "disable" // ends when the node in `maintenance/master` confirms
+	"github.com/pghad/pghad/ha/record"
 )
 
 // Maintenance holds the three maintenance records.
 type Maintenance struct {
-	Mode   Rec[MaintenanceMode]
-	Since  Rec[string] // RFC 3339, unparsed
-	Master Rec[string] // the primary when maintenance began
+	Mode   record.Rec[record.MaintenanceMode]
+	Since  record.Rec[string] // RFC 3339, unparsed
+	Master record.Rec[string] // the primary when maintenance began
 }
 
 // On reports whether maintenance mode is in effect, so that no node may change its role or start or
 // stop its server automatically. It remains true until the end of maintenance is confirmed.
-func (m Maintenance) On() bool { return m.Mode.Value != MaintenanceOff }
+func (m Maintenance) On() bool { return m.Mode.Value != record.MaintenanceOff }
 
 // ShowsPause reports whether Config.Pause should be set. It is false while any running node is too
 // old to read a record with that field.

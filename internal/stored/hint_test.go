@@ -1,4 +1,4 @@
-package record_test
+package stored_test
 
 import (
 	"errors"
@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // TestUnreadableRecordErrors verifies that the error for each unreadable record names its key and
@@ -18,13 +19,13 @@ func TestUnreadableRecordErrors(t *testing.T) {
 	const newer = `{"format": 99, "k": {}}`
 	keys, err := record.NewKeys("service", "main")
 	require.NoError(t, err)
-	all := func(c record.Cluster) error { return errors.Join(c.Errs...) }
-	one := func(c record.Cluster) error { return errors.Join(c.Ignored...) }
-	switching := func(c record.Cluster) error { return c.SwitchoverErr }
-	config := func(c record.Cluster) error { return c.ConfigErr }
+	all := func(c stored.Cluster) error { return errors.Join(c.Errs...) }
+	one := func(c stored.Cluster) error { return errors.Join(c.Ignored...) }
+	switching := func(c stored.Cluster) error { return c.SwitchoverErr }
+	config := func(c stored.Cluster) error { return c.ConfigErr }
 	for _, c := range []struct {
 		key, value string
-		where      func(record.Cluster) error
+		where      func(stored.Cluster) error
 		want       string
 	}{
 		{keys.Timeline(), "soon", all, "empty"},
@@ -56,7 +57,7 @@ func TestUnreadableRecordErrors(t *testing.T) {
 		{keys.Vote(8, "a"), "{", one, "votes again in the next election"},
 		{keys.Vote(8, "a"), newer, one, "upgrade this node"},
 	} {
-		cluster := record.Parse(keys, []dcs.KV{{Key: c.key, Value: []byte(c.value), Revision: 7}})
+		cluster := stored.Parse(keys, []dcs.KV{{Key: c.key, Value: []byte(c.value), Revision: 7}})
 		err := c.where(cluster)
 		require.ErrorContains(t, err, c.key, c.value)
 		require.ErrorContains(t, err, c.want, c.value)
@@ -78,7 +79,7 @@ func TestGarbledMemberKeepsItsRevision(t *testing.T) {
 	keys, err := record.NewKeys("service", "main")
 	require.NoError(t, err)
 	key := keys.Member("a")
-	cluster := record.Parse(keys, []dcs.KV{{Key: key, Value: []byte(`{"role": "replica", "pledge": "x"}`), Revision: 7, Session: "s"}})
+	cluster := stored.Parse(keys, []dcs.KV{{Key: key, Value: []byte(`{"role": "replica", "pledge": "x"}`), Revision: 7, Session: "s"}})
 	_, ok := cluster.Member("a")
 	require.False(t, ok)
 	require.Len(t, cluster.Garbled, 1)

@@ -1,14 +1,16 @@
-package record
+package stored
 
 import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/pghad/pghad/ha/record"
 )
 
 // withHint extends the error for an unreadable record with the effect on the cluster and advice for
 // the operator. The error already names the key.
-func withHint(keys Keys, key string, err error) error {
+func withHint(keys record.Keys, key string, err error) error {
 	switch {
 	case err == nil:
 		return nil

@@ -1,4 +1,4 @@
-package record_test
+package stored_test
 
 import (
 	"encoding/json"
@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -19,44 +20,44 @@ func member(node string) quorum.Member { return quorum.Member{Node: node, Incarn
 
 func requireRoundTrip[T any](t *testing.T, value T) {
 	t.Helper()
-	data := record.Encode(value)
-	back, err := record.Decode[T]("key", data)
+	data := stored.Encode(value)
+	back, err := stored.Decode[T]("key", data)
 	require.NoError(t, err, string(data))
 	require.Equal(t, value, back, string(data))
-	require.Equal(t, string(data), string(record.Encode(back)))
+	require.Equal(t, string(data), string(stored.Encode(back)))
 }
 
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
-	requireRoundTrip(t, record.Quorum{
-		Format: record.Format, Version: 12, Nonce: "ab",
+	requireRoundTrip(t, stored.Quorum{
+		Format: stored.Format, Version: 12, Nonce: "ab",
 		Mode: quorum.ModeQuorum, Primary: member("a"), Members: []quorum.Member{member("b"), member("c-1")}, K: 1,
 	})
-	requireRoundTrip(t, record.FailoverState{
-		Format: record.Format, ID: 8, Nonce: "cd", Phase: record.PhaseWon, Manager: "b", Electorate: []quorum.Member{member("b")},
+	requireRoundTrip(t, stored.FailoverState{
+		Format: stored.Format, ID: 8, Nonce: "cd", Phase: stored.PhaseWon, Manager: "b", Electorate: []quorum.Member{member("b")},
 		QuorumRevision: 1 << 40, Deadline: record.Duration(10 * time.Second), Winner: member("b"), Reason: "leader is gone",
 	})
-	requireRoundTrip(t, record.FailoverState{Format: record.Format, Phase: record.PhaseFencing})
-	requireRoundTrip(t, record.Vote{
-		Format: record.Format, ID: 8, Member: member("b"), Position: pg.Position{Timeline: 3, LSN: 0x5000148}, HasPosition: true, MayWin: true, Priority: -1,
+	requireRoundTrip(t, stored.FailoverState{Format: stored.Format, Phase: stored.PhaseFencing})
+	requireRoundTrip(t, stored.Vote{
+		Format: stored.Format, ID: 8, Member: member("b"), Position: pg.Position{Timeline: 3, LSN: 0x5000148}, HasPosition: true, MayWin: true, Priority: -1,
 	})
-	requireRoundTrip(t, record.Switchover{
-		Format: record.Format, Destination: "b", ID: "5e", Due: time.Date(2026, 5, 6, 7, 8, 9, 0, time.UTC), Tolerance: record.Duration(time.Minute),
+	requireRoundTrip(t, stored.Switchover{
+		Format: stored.Format, Destination: "b", ID: "5e", Due: time.Date(2026, 5, 6, 7, 8, 9, 0, time.UTC), Tolerance: record.Duration(time.Minute),
 	})
-	requireRoundTrip(t, record.Promoting{Host: "b", Term: 8})
-	requireRoundTrip(t, record.Status{
-		Format: record.Format, Term: 8, Leader: "b", Flushed: 7, Nodes: map[string]record.NodeStatus{"c": {Health: "alive", Lag: 5}},
+	requireRoundTrip(t, stored.Promoting{Host: "b", Term: 8})
+	requireRoundTrip(t, stored.Status{
+		Format: stored.Format, Term: 8, Leader: "b", Flushed: 7, Nodes: map[string]stored.NodeStatus{"c": {Health: "alive", Lag: 5}},
 	})
-	requireRoundTrip(t, record.Member{
-		Format: record.Format, ConnURL: "postgres://b:5432/postgres", Role: "replica", Floor: &pg.Position{Timeline: 2, LSN: 9},
+	requireRoundTrip(t, stored.Member{
+		Format: stored.Format, ConnURL: "postgres://b:5432/postgres", Role: "replica", Floor: &pg.Position{Timeline: 2, LSN: 9},
 		Sampled: time.Date(2024, 5, 6, 7, 8, 9, 10, time.UTC),
 	})
-	requireRoundTrip(t, record.ReplicsInfo{Format: record.Format, Senders: []pg.Walsender{{PID: 7, Name: "b.1", Flush: 3}}})
+	requireRoundTrip(t, stored.ReplicsInfo{Format: stored.Format, Senders: []pg.Walsender{{PID: 7, Name: "b.1", Flush: 3}}})
 	requireRoundTrip(t, history())
 }
 
-func history() record.History {
-	return record.History{
+func history() stored.History {
+	return stored.History{
 		{ID: 1, Primary: "a", Timeline: 1, At: "2024-05-06T07:08:09Z"},
 		{ID: 7, Primary: "b", Timeline: 3, Parent: 1, SwitchAt: 0x5000148, At: "2024-05-06T07:09:09Z"},
 		{ID: 8, Primary: "c", Timeline: 4, Parent: 3},
@@ -67,41 +68,41 @@ func history() record.History {
 // are in the older format, which lacks it.
 func TestHistoryKeepsBegins(t *testing.T) {
 	t.Parallel()
-	requireRoundTrip(t, record.History{{ID: 9, Primary: "d", Timeline: 5, Parent: 4, Begins: 0x7000000}})
+	requireRoundTrip(t, stored.History{{ID: 9, Primary: "d", Timeline: 5, Parent: 4, Begins: 0x7000000}})
 }
 
 // TestHistoryTruncation verifies that the history is truncated only when all nodes support that,
 // and that truncated entries do not count as lost.
 func TestHistoryTruncation(t *testing.T) {
 	t.Parallel()
-	supported := record.Host{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{ShortHistory: true}}}
-	c := record.Cluster{Members: []record.Host{supported}}
+	supported := stored.Host{Name: "a", Rec: record.Rec[stored.Member]{Value: stored.Member{ShortHistory: true}}}
+	c := stored.Cluster{Members: []stored.Host{supported}}
 	c.Quorum.Value.Primary = member("a")
-	var whole record.History
+	var whole stored.History
 	for id := range uint64(300) {
-		term := record.Term{ID: id + 1, Primary: "a", Timeline: pg.Timeline(id + 1), Parent: pg.Timeline(id), SwitchAt: pg.LSN(id + 1)}
+		term := stored.Term{ID: id + 1, Primary: "a", Timeline: pg.Timeline(id + 1), Parent: pg.Timeline(id), SwitchAt: pg.LSN(id + 1)}
 		whole, c.History.Value = append(whole, term), c.Began(term)
 	}
 	require.Len(t, c.History.Value, 250)
-	whole[50].Origin = record.Origin(whole, record.Quorum{}) // The origin moves to the first remaining entry.
+	whole[50].Origin = stored.Origin(whole, stored.Quorum{}) // The origin moves to the first remaining entry.
 	require.Equal(t, whole[50:], c.History.Value)
 	require.Zero(t, whole.Lost(c.History.Value))
 	require.Zero(t, whole.Forked(c.History.Value))
 	require.Equal(t, pg.Timeline(299), whole.Lost(append(c.History.Value[:248:248], whole[299])), "a missing later entry must count as lost")
 	require.Empty(t, c.History.Value.Unrecorded(pg.Lineage{Timeline: 7}), "a truncated timeline must not be reported")
 
-	old := record.Host{Name: "b"}
+	old := stored.Host{Name: "b"}
 	c.Members = append(c.Members, old)
-	require.Len(t, c.Began(record.Term{ID: 301}), 251, "an older version would consider truncated entries lost")
+	require.Len(t, c.Began(stored.Term{ID: 301}), 251, "an older version would consider truncated entries lost")
 	c.Members = nil
-	require.Len(t, c.Began(record.Term{ID: 301}), 251, "an offline node's version is unknown")
+	require.Len(t, c.Began(stored.Term{ID: 301}), 251, "an offline node's version is unknown")
 }
 
 // TestUnrecordedTimelines verifies that data from a manual promotion is detected by its timeline
 // number or switch point.
 func TestUnrecordedTimelines(t *testing.T) {
 	t.Parallel()
-	h := append(history(), record.Term{ID: 9, Primary: "d", Timeline: 5, Parent: 4, Begins: 0x7000000})
+	h := append(history(), stored.Term{ID: 9, Primary: "d", Timeline: 5, Parent: 4, Begins: 0x7000000})
 	from := func(parent pg.Timeline, at pg.LSN) pg.History { return pg.History{{Timeline: parent, At: at}} }
 	for name, c := range map[string]struct {
 		data pg.Lineage
@@ -122,10 +123,10 @@ func TestUnrecordedTimelines(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			require.Equal(t, c.why, h.Unrecorded(c.data))
-			require.Empty(t, record.History(nil).Unrecorded(c.data), "nothing is recorded")
+			require.Empty(t, stored.History(nil).Unrecorded(c.data), "nothing is recorded")
 		})
 	}
-	taken := record.History{{ID: 1, Primary: "a", Timeline: 7}} // an adopted cluster with older timelines
+	taken := stored.History{{ID: 1, Primary: "a", Timeline: 7}} // an adopted cluster with older timelines
 	require.Empty(t, taken.Unrecorded(pg.Lineage{Timeline: 3}))
 	require.True(t, h.Led("c", 4))
 	require.False(t, h.Led("c", 3))
@@ -139,9 +140,9 @@ func TestHistoryExtendsPatroniFormat(t *testing.T) {
 		[0, 0, "same timeline", "2024-05-06T07:08:09Z", "a", {"term": 1, "timeline": 1}],
 		[1, 83886408, "failover", "2024-05-06T07:09:09Z", "b", {"term": 7, "timeline": 3}],
 		[3, 0, "reserved", "", "c", {"term": 8, "timeline": 4}]
-	]`, string(record.Encode(history())))
+	]`, string(stored.Encode(history())))
 	require.Equal(t, pg.Timeline(4), history().Newest())
-	require.Zero(t, record.History(nil).Newest())
+	require.Zero(t, stored.History(nil).Newest())
 	found, ok := history().Find(7)
 	require.True(t, ok)
 	require.Equal(t, "b", found.Primary)
@@ -155,7 +156,7 @@ func TestHistoryRejectsInvalidEntries(t *testing.T) {
 		`[[1, 2, "no recovery target specified", "2024-05-06T07:08:09Z", "a"]]`, // Patroni's own format, without a term
 		`[[1, 2, "r", "t", "a", 7]]`, `[{"term": 1}]`, `[["x", 2, "r", "t", "a", {}]]`, `[[-1, 2, "r", "t", "a", {}]]`, `{}`,
 	} {
-		_, err := record.Decode[record.History]("/service/x/history", []byte(text))
+		_, err := stored.Decode[stored.History]("/service/x/history", []byte(text))
 		require.ErrorContains(t, err, "/service/x/history", text)
 	}
 }
@@ -163,29 +164,29 @@ func TestHistoryRejectsInvalidEntries(t *testing.T) {
 func TestNewerFormatIsAnError(t *testing.T) {
 	t.Parallel()
 	newer := []byte(`{"format": 2, "version": 3, "mode": "telepathy", "k": {}}`)
-	_, err := record.Decode[record.Quorum]("quorum", newer)
-	require.ErrorIs(t, err, record.ErrNewer)
+	_, err := stored.Decode[stored.Quorum]("quorum", newer)
+	require.ErrorIs(t, err, stored.ErrNewer)
 	require.ErrorContains(t, err, "record quorum")
-	_, err = record.Decode[record.Quorum]("quorum", append([]byte("\n "), newer...))
-	require.ErrorIs(t, err, record.ErrNewer, "leading whitespace must not hide the format")
-	_, err = record.Decode[record.Vote]("vote", newer)
-	require.ErrorIs(t, err, record.ErrNewer)
+	_, err = stored.Decode[stored.Quorum]("quorum", append([]byte("\n "), newer...))
+	require.ErrorIs(t, err, stored.ErrNewer, "leading whitespace must not hide the format")
+	_, err = stored.Decode[stored.Vote]("vote", newer)
+	require.ErrorIs(t, err, stored.ErrNewer)
 }
 
 func TestDecode(t *testing.T) {
 	t.Parallel()
-	empty, err := record.Decode[record.Quorum]("quorum", nil)
+	empty, err := stored.Decode[stored.Quorum]("quorum", nil)
 	require.NoError(t, err)
 	require.Zero(t, empty)
 	for _, text := range []string{`{`, `[]`, `7`, `{"format": "1"}`, `{"members": ["b"]}`, `{"primary": "a."}`, "\x00"} {
-		_, err := record.Decode[record.Quorum]("quorum", []byte(text))
+		_, err := stored.Decode[stored.Quorum]("quorum", []byte(text))
 		require.ErrorContains(t, err, "record quorum", text)
-		require.NotErrorIs(t, err, record.ErrNewer)
+		require.NotErrorIs(t, err, stored.ErrNewer)
 	}
-	more, err := record.Decode[record.Quorum]("quorum", []byte(`{"format": 1, "version": 3, "colour": "red"}`))
+	more, err := stored.Decode[stored.Quorum]("quorum", []byte(`{"format": 1, "version": 3, "colour": "red"}`))
 	require.NoError(t, err, "unknown fields in the same format must be ignored")
 	require.Equal(t, uint64(3), more.Version)
-	_, err = record.Decode[record.FailoverState]("failover_state", []byte(`{"deadline": "10"}`))
+	_, err = stored.Decode[stored.FailoverState]("failover_state", []byte(`{"deadline": "10"}`))
 	require.Error(t, err, "a duration requires a unit")
 }
 
@@ -194,42 +195,42 @@ func TestDecode(t *testing.T) {
 func TestPublishedByOutlivesSession(t *testing.T) {
 	t.Parallel()
 	a := quorum.Member{Node: "a", Incarnation: "1"}
-	cluster := record.Cluster{}
+	cluster := stored.Cluster{}
 	require.Zero(t, cluster.PublishedBy(a))
 
-	cluster.Status.Value = record.Status{Term: 7, Leader: "a", Flushed: 0x5000}
+	cluster.Status.Value = stored.Status{Term: 7, Leader: "a", Flushed: 0x5000}
 	require.Zero(t, cluster.PublishedBy(a), "the term is not in the history")
 
-	cluster.History.Value = record.History{{ID: 7, Primary: "a", Timeline: 3}}
+	cluster.History.Value = stored.History{{ID: 7, Primary: "a", Timeline: 3}}
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x5000}, cluster.PublishedBy(a))
 	require.Zero(t, cluster.PublishedBy(quorum.Member{Node: "b", Incarnation: "1"}))
 
-	cluster.Members = []record.Host{{Name: "a", Rec: record.Rec[record.Member]{Value: record.Member{Incarnation: "1", Timeline: 3, XlogLSN: 0x6000}}}}
+	cluster.Members = []stored.Host{{Name: "a", Rec: record.Rec[stored.Member]{Value: stored.Member{Incarnation: "1", Timeline: 3, XlogLSN: 0x6000}}}}
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x6000}, cluster.PublishedBy(a))
 	cluster.Members[0].Value.Incarnation = "2"
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x5000}, cluster.PublishedBy(a))
 
 	b := quorum.Member{Node: "b", Incarnation: "1"}
-	cluster.History.Value = append(cluster.History.Value, record.Term{ID: 8, Primary: "b", Timeline: 4, Cause: record.CauseFailover})
+	cluster.History.Value = append(cluster.History.Value, stored.Term{ID: 8, Primary: "b", Timeline: 4, Cause: stored.CauseFailover})
 	require.Zero(t, cluster.PublishedBy(b), "the winner of an election may lack what a published")
-	cluster.History.Value[1].Cause = record.CauseSwitchover
+	cluster.History.Value[1].Cause = stored.CauseSwitchover
 	require.Equal(t, pg.Position{Timeline: 3, LSN: 0x5000}, cluster.PublishedBy(b))
 }
 
 func TestPublishedByInRebuiltRecords(t *testing.T) {
 	t.Parallel()
 	committed := pg.Position{Timeline: 3, LSN: 0x5000}
-	cluster := record.Cluster{}
-	cluster.Status.Value = record.Status{Committed: record.Committed{Term: 7, Position: committed}}
-	cluster.History.Value = record.History{{ID: 7, Primary: "a", Timeline: 3}}
+	cluster := stored.Cluster{}
+	cluster.Status.Value = stored.Status{Committed: stored.Committed{Term: 7, Position: committed}}
+	cluster.History.Value = stored.History{{ID: 7, Primary: "a", Timeline: 3}}
 	require.Equal(t, committed, cluster.PublishedBy(quorum.Member{Node: "a", Incarnation: "1"}))
 	require.Zero(t, cluster.PublishedBy(quorum.Member{Node: "b", Incarnation: "1"}))
 }
 
 func TestElectionIsOpenUntilTaken(t *testing.T) {
 	t.Parallel()
-	for phase, open := range map[record.Phase]bool{"": false, record.PhaseFencing: true, record.PhaseWon: true, record.PhaseTaken: false} {
-		require.Equal(t, open, record.FailoverState{Phase: phase}.Open(), phase)
+	for phase, open := range map[stored.Phase]bool{"": false, stored.PhaseFencing: true, stored.PhaseWon: true, stored.PhaseTaken: false} {
+		require.Equal(t, open, stored.FailoverState{Phase: phase}.Open(), phase)
 	}
 }
 
@@ -318,25 +319,25 @@ func FuzzSlotName(f *testing.F) {
 // FuzzDecode verifies that decoding terminates for any input, and that any accepted value survives
 // a round trip.
 func FuzzDecode(f *testing.F) {
-	f.Add(record.Encode(record.Quorum{Format: 1, Primary: member("a"), Members: []quorum.Member{member("b")}}))
-	f.Add(record.Encode(record.FailoverState{Format: 1, Deadline: 1, Electorate: []quorum.Member{{}}}))
-	f.Add(record.Encode(history()))
+	f.Add(stored.Encode(stored.Quorum{Format: 1, Primary: member("a"), Members: []quorum.Member{member("b")}}))
+	f.Add(stored.Encode(stored.FailoverState{Format: 1, Deadline: 1, Electorate: []quorum.Member{{}}}))
+	f.Add(stored.Encode(history()))
 	f.Add([]byte(`{"format": 9}`))
 	f.Add([]byte(` {"format": 1}`))
 	f.Add([]byte("{"))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		fuzzOne[record.Quorum](t, data)
-		fuzzOne[record.FailoverState](t, data)
-		fuzzOne[record.Vote](t, data)
-		fuzzOne[record.History](t, data)
-		fuzzOne[record.Member](t, data)
-		fuzzOne[record.Status](t, data)
+		fuzzOne[stored.Quorum](t, data)
+		fuzzOne[stored.FailoverState](t, data)
+		fuzzOne[stored.Vote](t, data)
+		fuzzOne[stored.History](t, data)
+		fuzzOne[stored.Member](t, data)
+		fuzzOne[stored.Status](t, data)
 	})
 }
 
 func fuzzOne[T any](t *testing.T, data []byte) {
 	t.Helper()
-	value, err := record.Decode[T]("key", data)
+	value, err := stored.Decode[T]("key", data)
 	if err != nil {
 		require.ErrorContains(t, err, "record key")
 		return
@@ -348,18 +349,18 @@ func fuzzOne[T any](t *testing.T, data []byte) {
 		Format int `json:"format"`
 	}
 	if json.Unmarshal(data, &head) == nil {
-		require.LessOrEqual(t, head.Format, record.Format, "a newer format was accepted")
+		require.LessOrEqual(t, head.Format, stored.Format, "a newer format was accepted")
 	}
-	once := record.Encode(value)
-	again, err := record.Decode[T]("key", once)
+	once := stored.Encode(value)
+	again, err := stored.Decode[T]("key", once)
 	require.NoError(t, err, string(once))
-	require.JSONEq(t, string(once), string(record.Encode(again)))
+	require.JSONEq(t, string(once), string(stored.Encode(again)))
 }
 
 func TestAddress(t *testing.T) {
 	t.Parallel()
 	for _, at := range []string{"10.0.0.1", "db1.example", "fd00::1"} {
-		var m record.Member
+		var m stored.Member
 		m.SetAddress(at, 5433)
 		host, port, err := m.Address()
 		require.NoError(t, err)
@@ -369,34 +370,34 @@ func TestAddress(t *testing.T) {
 	for url, want := range map[string]string{
 		"": "no host and port", "postgres://a/postgres": "no host and port", "postgres://:5432": "no host and port", "postgres://a:b:c\x7f": "conn_url",
 	} {
-		_, _, err := record.Member{ConnURL: url}.Address()
+		_, _, err := stored.Member{ConnURL: url}.Address()
 		require.ErrorContains(t, err, want, url)
 	}
 }
 
 func TestHistoryLostTimelines(t *testing.T) {
 	t.Parallel()
-	first := record.Term{ID: 1, Primary: "a", Timeline: 1}
-	second := record.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1, SwitchAt: 0x100}
-	returned := record.Term{ID: 3, Primary: "b", Timeline: 2}
-	third := record.Term{ID: 4, Primary: "a", Timeline: 3, Parent: 2}
-	by := func(t record.Term, primary string) record.Term { t.Primary = primary; return t }
+	first := stored.Term{ID: 1, Primary: "a", Timeline: 1}
+	second := stored.Term{ID: 2, Primary: "b", Timeline: 2, Parent: 1, SwitchAt: 0x100}
+	returned := stored.Term{ID: 3, Primary: "b", Timeline: 2}
+	third := stored.Term{ID: 4, Primary: "a", Timeline: 3, Parent: 2}
+	by := func(t stored.Term, primary string) stored.Term { t.Primary = primary; return t }
 	for name, c := range map[string]struct {
-		before, now record.History
+		before, now stored.History
 		lost        pg.Timeline
 	}{
-		"empty earlier history":            {nil, record.History{first, second}, 0},
-		"it has grown":                     {record.History{first, second}, record.History{first, second, returned, third}, 0},
-		"switch point added":               {record.History{first, {ID: 2, Primary: "b", Timeline: 2, Parent: 1}}, record.History{first, second}, 0},
-		"history deleted":                  {record.History{first, second}, nil, 0},
-		"an older copy":                    {record.History{first, second, returned, third}, record.History{first, second}, 0},
-		"timeline started by another node": {record.History{first, by(second, "c"), by(third, "c")}, record.History{first, second, returned, third}, 2},
-		"timeline missing":                 {record.History{first, second, third}, record.History{first, second, {ID: 9, Primary: "b", Timeline: 2}}, 3},
-		"term without a promotion":         {record.History{first, second, returned}, record.History{first, second, third}, 0},
+		"empty earlier history":            {nil, stored.History{first, second}, 0},
+		"it has grown":                     {stored.History{first, second}, stored.History{first, second, returned, third}, 0},
+		"switch point added":               {stored.History{first, {ID: 2, Primary: "b", Timeline: 2, Parent: 1}}, stored.History{first, second}, 0},
+		"history deleted":                  {stored.History{first, second}, nil, 0},
+		"an older copy":                    {stored.History{first, second, returned, third}, stored.History{first, second}, 0},
+		"timeline started by another node": {stored.History{first, by(second, "c"), by(third, "c")}, stored.History{first, second, returned, third}, 2},
+		"timeline missing":                 {stored.History{first, second, third}, stored.History{first, second, {ID: 9, Primary: "b", Timeline: 2}}, 3},
+		"term without a promotion":         {stored.History{first, second, returned}, stored.History{first, second, third}, 0},
 	} {
 		require.Equal(t, c.lost, c.before.Lost(c.now), name)
 		require.Equal(t, c.lost, c.before.Forked(c.now), name)
-		rebuilt := append(slices.Clone(c.now), record.Term{ID: 1000, Primary: "b", Timeline: 2, Cause: record.CauseRebuilt})
+		rebuilt := append(slices.Clone(c.now), stored.Term{ID: 1000, Primary: "b", Timeline: 2, Cause: stored.CauseRebuilt})
 		require.Zero(t, c.before.Forked(rebuilt), name)
 	}
 }
@@ -405,7 +406,7 @@ func TestHistoryLostTimelines(t *testing.T) {
 // whose promotions were interrupted.
 func TestSwitched(t *testing.T) {
 	t.Parallel()
-	h := record.History{
+	h := stored.History{
 		{ID: 1, Timeline: 1}, {ID: 2, Timeline: 2, Parent: 1}, {ID: 3, Timeline: 2}, {ID: 4, Timeline: 3, Parent: 2}, {ID: 5, Timeline: 5, Parent: 2},
 	}
 	done := pg.Promotion{Timeline: 5, SwitchAt: 0x200, History: pg.History{{Timeline: 1, At: 0x100}, {Timeline: 2, At: 0x200}}}

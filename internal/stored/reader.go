@@ -1,4 +1,4 @@
-package record
+package stored
 
 import (
 	"bytes"
@@ -6,13 +6,14 @@ import (
 	"sync"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
 )
 
 // Reader parses repeated listings of one cluster and decodes only the values that have changed,
 // which are few in an idle cluster. Its results share memory with earlier results, so callers must
 // modify neither the results nor the input. It is safe for concurrent use.
 type Reader struct {
-	keys   Keys
+	keys   record.Keys
 	mu     sync.Mutex
 	cache  decodeCache
 	states []*state // the most recent listings, at most cacheDepth
@@ -43,10 +44,10 @@ func (r *Reader) state(kvs []dcs.KV) *state {
 }
 
 // NewReader returns a Reader with an empty cache.
-func NewReader(keys Keys) *Reader { return &Reader{keys: keys, cache: decodeCache{}} }
+func NewReader(keys record.Keys) *Reader { return &Reader{keys: keys, cache: decodeCache{}} }
 
 // Keys returns the keys of the Reader's cluster.
-func (r *Reader) Keys() Keys { return r.keys }
+func (r *Reader) Keys() record.Keys { return r.keys }
 
 // Parse is like the function Parse, but uses the Reader's cache.
 func (r *Reader) Parse(kvs []dcs.KV) Cluster {

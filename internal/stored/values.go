@@ -1,4 +1,4 @@
-package record
+package stored
 
 import (
 	"bytes"
@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -69,12 +70,12 @@ type FailoverState struct {
 	Manager        string          `json:"manager,omitempty"` // the node that started the election
 	Electorate     []quorum.Member `json:"electorate,omitempty"`
 	QuorumRevision uint64          `json:"quorum_revision,omitempty"` // revision of `quorum` when the election started
-	Deadline       Duration        `json:"deadline,omitempty"`        // election timeout, measured by each node from when it first saw the ID
+	Deadline       record.Duration `json:"deadline,omitempty"`        // election timeout, measured by each node from when it first saw the ID
 	Winner         quorum.Member   `json:"winner,omitzero"`
 	Reason         string          `json:"reason,omitempty"` // for display
 	Opened         string          `json:"opened,omitempty"` // RFC 3339, for display
 	Cause          string          `json:"cause,omitempty"`  // why it was started, as an election.Code
-	Report         *Report         `json:"report,omitempty"` // set once there is a winner
+	Report         *record.Report  `json:"report,omitempty"` // set once there is a winner
 	// Requested is true if an operator has permitted a failover in this election, or in one that it
 	// replaces, and Candidate is the operator's choice, if any. See Member.ManualFailover.
 	Requested bool   `json:"requested,omitempty"`
@@ -83,46 +84,7 @@ type FailoverState struct {
 	// package switchover.
 	Handover *Handover `json:"handover,omitempty"`
 	// Loss is set if the winner may lack acknowledged commits.
-	Loss *Loss `json:"loss,omitempty"`
-}
-
-// Loss describes the commits that an election may have lost. That can happen in async mode, with an
-// operator's permission, or if the election relied on voters whose disks may have lost WAL. Commits
-// that the primary acknowledged after it last published its position are not counted.
-type Loss struct {
-	Of        quorum.Member `json:"of"`        // the previous primary, or the node with the most WAL
-	Published pg.Position   `json:"published"` // that node's last known position
-	Bytes     uint64        `json:"bytes"`     // WAL up to that position that the winner lacks
-	// Unknown is true if the position of the node in the Of field is unknown or on another
-	// timeline.
-	Unknown bool `json:"unknown,omitempty"`
-	// Missing lists the members that did not vote. If an operator decided the election, the
-	// operator confirmed that they were down.
-	Missing []quorum.Member `json:"missing,omitempty"`
-	// Doubtful lists the voters whose disks may have lost flushed WAL, for example in a power
-	// failure. If it is set, commits were lost only if one of those disks really lost WAL.
-	Doubtful []quorum.Member `json:"doubtful,omitempty"`
-}
-
-// Report explains the result of an election.
-type Report struct {
-	Opened  string   `json:"opened,omitempty"`  // RFC 3339, on Manager's clock
-	Manager string   `json:"manager,omitempty"` // the node that started the election
-	Cause   string   `json:"cause"`             // why it was started, as an election.Code
-	Why     string   `json:"why,omitempty"`     // human-readable form of Cause
-	Choice  string   `json:"choice"`            // why the winner was chosen, as an election.Code
-	Because string   `json:"because,omitempty"` // human-readable form of Choice
-	Needed  int      `json:"needed"`            // votes required, unless the recorded primary voted
-	By      string   `json:"by,omitempty"`      // the operator who forced the result
-	Ballots []Ballot `json:"ballots"`           // one for each node in the quorum record
-}
-
-// Ballot is the election result for one node.
-type Ballot struct {
-	Member   quorum.Member `json:"member"`
-	Position pg.Position   `json:"position,omitzero"` // zero if the node reported none
-	Priority int           `json:"priority,omitempty"`
-	Verdict  string        `json:"verdict"` // an election.Verdict
+	Loss *record.Loss `json:"loss,omitempty"`
 }
 
 // Handover records the final WAL position of a primary that has handed over.
@@ -196,25 +158,25 @@ type Member struct {
 	NoSync      bool         `json:"nosync,omitempty"` // commits never wait for this node
 	// SeenQuorum and SeenQuorumNonce identify the version of `quorum` that the node has saved to
 	// disk.
-	SeenQuorum      uint64       `json:"seen_quorum,omitempty"`
-	SeenQuorumNonce string       `json:"seen_quorum_nonce,omitempty"`
-	Tags            Tags         `json:"tags,omitzero"`
-	Pending         []string     `json:"pending_restart,omitempty"`
-	Rejoin          string       `json:"rejoin,omitempty"` // nonce of a request to the leader for permission to discard the node's data
-	Upstream        string       `json:"upstream,omitempty"`
-	Follows         string       `json:"follows,omitempty"`     // the node that Upstream belongs to
-	Maintenance     bool         `json:"maintenance,omitempty"` // the node has confirmed maintenance mode
-	Config          *ConfigState `json:"config,omitempty"`
+	SeenQuorum      uint64              `json:"seen_quorum,omitempty"`
+	SeenQuorumNonce string              `json:"seen_quorum_nonce,omitempty"`
+	Tags            record.Tags         `json:"tags,omitzero"`
+	Pending         []string            `json:"pending_restart,omitempty"`
+	Rejoin          string              `json:"rejoin,omitempty"` // nonce of a request to the leader for permission to discard the node's data
+	Upstream        string              `json:"upstream,omitempty"`
+	Follows         string              `json:"follows,omitempty"`     // the node that Upstream belongs to
+	Maintenance     bool                `json:"maintenance,omitempty"` // the node has confirmed maintenance mode
+	Config          *record.ConfigState `json:"config,omitempty"`
 	// Pause duplicates Maintenance for Patroni's tools. It is nil in records from older versions,
 	// which cannot read a `config` record that contains Config.Pause.
 	Pause *bool `json:"pause,omitempty"`
 	// Remembers holds the node's cached copy of the cluster records. It is set only while the
 	// records in the store are older than that copy.
-	Remembers *Remembered `json:"remembers,omitempty"`
-	TTL       Duration    `json:"ttl,omitempty"` // the agent's configured TTL
+	Remembers *Remembered     `json:"remembers,omitempty"`
+	TTL       record.Duration `json:"ttl,omitempty"` // the agent's configured TTL
 	// Silence is the agent's timeout for fast failover (Timing.Silence), or zero if fast failover
 	// is disabled.
-	Silence Duration `json:"silence,omitempty"`
+	Silence record.Duration `json:"silence,omitempty"`
 	// Missing is the term whose primary this node suspects, or zero. A node suspects the primary
 	// when its promise not to vote has expired and the primary's server does not respond either.
 	// The field is unrelated to Loss.Missing.
@@ -275,9 +237,9 @@ type Member struct {
 	// Zone names the group of hosts that can fail together with this node, or is "".
 	Zone string `json:"zone,omitempty"`
 	// ScheduledRestart is the server restart that an operator has scheduled, if any.
-	ScheduledRestart *ScheduledRestart `json:"scheduled_restart,omitempty"`
+	ScheduledRestart *record.ScheduledRestart `json:"scheduled_restart,omitempty"`
 	// Progress is the progress of a long operation, or nil.
-	Progress *Progress `json:"progress,omitempty"`
+	Progress *record.Progress `json:"progress,omitempty"`
 	// CopyFailed is the error from a re-clone that an operator requested. The node keeps its
 	// previous data and retries.
 	CopyFailed string `json:"copy_failed,omitempty"`
@@ -330,38 +292,6 @@ func (m *Member) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// ScheduledRestart is a server restart at a given time, as in Patroni. The restart happens only if
-// the server then matches all of the other fields that are not zero.
-type ScheduledRestart struct {
-	At        time.Time `json:"schedule"`
-	Role      string    `json:"role,omitempty"`             // primary or replica
-	OlderThan int       `json:"postgres_version,omitempty"` // only if the server is older than this version, such as 150018
-	Pending   bool      `json:"restart_pending,omitempty"`  // only if changed settings require a restart
-}
-
-// Progress is the progress of an operation whose duration depends on the size of the server.
-type Progress struct {
-	// How is rewind, clone, archive or recovery. It is startup, checkpoint, shutdown or promotion for
-	// an operation whose size is unknown, which has no Total.
-	How   string   `json:"how"`
-	From  string   `json:"from"` // host:port of the source, if there is one
-	Done  uint64   `json:"done_bytes"`
-	Total uint64   `json:"total_bytes"` // may be an estimate
-	Left  Duration `json:"left,omitzero"`
-	// Elapsed and Stalled are set for an operation of unknown size. They are the time since it began
-	// and the time since it last advanced.
-	Elapsed Duration `json:"elapsed,omitzero"`
-	Stalled Duration `json:"stalled,omitzero"`
-}
-
-// Percent returns the completed percentage.
-func (p Progress) Percent() int {
-	if p.Total == 0 {
-		return 0
-	}
-	return int(100 * float64(p.Done) / float64(p.Total))
-}
-
 // Address returns the host and port of the node's server, from ConnURL.
 func (m Member) Address() (host string, port int, err error) {
 	parsed, err := url.Parse(m.ConnURL)
@@ -408,12 +338,12 @@ type Removal struct {
 // Remembered is a node's cached copy of the cluster records, as last read from a store that it
 // trusted. The records can be rebuilt from these copies.
 type Remembered struct {
-	SystemID  string  `json:"system_id"`
-	Term      uint64  `json:"term"` // the highest election ID
-	TermNonce string  `json:"term_nonce"`
-	Quorum    Quorum  `json:"quorum"`
-	History   History `json:"history"`
-	Config    *Config `json:"config,omitempty"` // the cluster-wide configuration, if any
+	SystemID  string         `json:"system_id"`
+	Term      uint64         `json:"term"` // the highest election ID
+	TermNonce string         `json:"term_nonce"`
+	Quorum    Quorum         `json:"quorum"`
+	History   History        `json:"history"`
+	Config    *record.Config `json:"config,omitempty"` // the cluster-wide configuration, if any
 	// Committed is the node's committed position. It is set only in a published copy.
 	Committed Committed `json:"committed,omitzero"`
 	// Maintenance is true if maintenance mode was on when the node last trusted the store.
@@ -464,7 +394,7 @@ type Status struct {
 	// the list of its predecessor.
 	CreatedSlots []string `json:"created_slots,omitempty"`
 	// Source is the upstream server of a standby leader. It is nil in other clusters.
-	Source *Source `json:"source,omitempty"`
+	Source *record.Source `json:"source,omitempty"`
 	// Downstream lists the nodes that have streamed from this standby leader since it became the
 	// leader. They hold no WAL that it lacks. It is empty in other clusters.
 	Downstream []string `json:"downstream,omitempty"`
@@ -481,7 +411,7 @@ type NodeStatus struct {
 	Lag    uint64 `json:"lag_bytes"`
 	Sync   string `json:"sync_state,omitempty"`
 	// LagTime is the age of the oldest WAL that the node has not replayed, in whole seconds.
-	LagTime Duration `json:"lag_time,omitzero"`
+	LagTime record.Duration `json:"lag_time,omitzero"`
 	// HeldWAL is the amount of WAL that the leader's replication slot retains for a node that is
 	// not streaming. SlotLost is the time at which the leader found that the slot had exceeded its
 	// size limit and been invalidated, so that the node must be re-cloned. Both are zero in records
@@ -579,17 +509,4 @@ func formatIn(data []byte) int {
 		return 0 // decoding the whole record fails too
 	}
 	return head.Format
-}
-
-// Duration is a time.Duration that is encoded in JSON with its unit, such as "10s".
-type Duration time.Duration
-
-// MarshalText formats the duration with its unit.
-func (d Duration) MarshalText() ([]byte, error) { return []byte(time.Duration(d).String()), nil }
-
-// UnmarshalText parses a duration with its unit.
-func (d *Duration) UnmarshalText(text []byte) error {
-	parsed, err := time.ParseDuration(string(text))
-	*d = Duration(parsed)
-	return err
 }

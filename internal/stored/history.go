@@ -1,4 +1,4 @@
-package record
+package stored
 
 import (
 	"cmp"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -16,13 +17,13 @@ type Term struct {
 	ID       uint64
 	Primary  string
 	Timeline pg.Timeline
-	Parent   pg.Timeline // 0 if the term continued on the existing timeline
-	SwitchAt pg.LSN      // 0 until the promotion has finished
-	Begins   pg.LSN      // expected switch point; 0 in entries from older versions
-	At       string      // RFC 3339, for display
-	Loss     *Loss       // data that may have been lost at the start of the term
-	Cause    Cause       // "" in entries from older versions
-	Report   *Report     // election report; kept only for recent terms
+	Parent   pg.Timeline    // 0 if the term continued on the existing timeline
+	SwitchAt pg.LSN         // 0 until the promotion has finished
+	Begins   pg.LSN         // expected switch point; 0 in entries from older versions
+	At       string         // RFC 3339, for display
+	Loss     *record.Loss   // data that may have been lost at the start of the term
+	Cause    Cause          // "" in entries from older versions
+	Report   *record.Report // election report; kept only for recent terms
 	// Origin identifies the cluster. Only the first entry of a history has it: see [Origin].
 	Origin string
 	// Nonce distinguishes terms with the same number in two copies of a cluster. It is "" in entries
@@ -150,17 +151,17 @@ func (h History) Reused(timeline pg.Timeline) History {
 }
 
 type termExtra struct {
-	Term      uint64      `json:"term"`
-	Timeline  pg.Timeline `json:"timeline"`
-	Begins    uint64      `json:"begins,omitempty"`
-	Loss      *Loss       `json:"loss,omitempty"`
-	Cause     Cause       `json:"cause,omitempty"`
-	Report    *Report     `json:"report,omitempty"`
-	Origin    string      `json:"origin,omitempty"`
-	Nonce     string      `json:"nonce,omitempty"`
-	Covers    pg.Position `json:"covers,omitzero"`
-	LostSlots string      `json:"lost_slots,omitempty"`
-	Protected bool        `json:"protected,omitempty"`
+	Term      uint64         `json:"term"`
+	Timeline  pg.Timeline    `json:"timeline"`
+	Begins    uint64         `json:"begins,omitempty"`
+	Loss      *record.Loss   `json:"loss,omitempty"`
+	Cause     Cause          `json:"cause,omitempty"`
+	Report    *record.Report `json:"report,omitempty"`
+	Origin    string         `json:"origin,omitempty"`
+	Nonce     string         `json:"nonce,omitempty"`
+	Covers    pg.Position    `json:"covers,omitzero"`
+	LostSlots string         `json:"lost_slots,omitempty"`
+	Protected bool           `json:"protected,omitempty"`
 }
 
 // MarshalJSON encodes the entry in the format described for History.

@@ -1,4 +1,4 @@
-package record
+package stored
 
 import (
 	"time"
@@ -37,18 +37,6 @@ func (q Quorum) Follow(nonce string, standby Standby) Quorum {
 
 // Follows reports whether the cluster is a standby cluster.
 func (c Cluster) Follows() bool { return c.Quorum.Value.Standby != nil }
-
-// Source describes the upstream server of a standby leader.
-type Source struct {
-	Address  string      `json:"address"` // host:port
-	Primary  bool        `json:"primary"` // the server is a primary, not a standby
-	Timeline pg.Timeline `json:"timeline,omitempty"`
-	Streams  bool        `json:"streams"`
-	// Lag is the number of bytes of WAL by which the standby leader is behind the source.
-	Lag uint64 `json:"lag_bytes"`
-	// Trouble explains why the standby leader is not streaming, or is "".
-	Trouble string `json:"trouble,omitempty"`
-}
 
 // Demotion is the value of `demotion`, an operator's request that the leader turn the cluster into
 // a standby cluster. The record is emptied when the demotion is complete.

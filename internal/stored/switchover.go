@@ -1,35 +1,12 @@
-package record
+package stored
 
 import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg"
 )
-
-// SwitchoverPhase is the plain-text value of `switchover/state`, the phase of the current or most
-// recent switchover. It is always written together with `switchover/master`.
-type SwitchoverPhase string
-
-const (
-	SwitchoverNone      SwitchoverPhase = ""          // no switchover has ever been requested
-	SwitchoverScheduled SwitchoverPhase = "scheduled" // requested; starts immediately or when it is due
-	SwitchoverPreparing SwitchoverPhase = "preparing" // the primary waits for the target; writes continue
-	SwitchoverStopping  SwitchoverPhase = "stopping"  // the primary is stopping its server; rollback is still possible
-	SwitchoverCommitted SwitchoverPhase = "committed" // the target must take over; rollback is no longer possible
-	SwitchoverDone      SwitchoverPhase = "done"
-	SwitchoverFailed    SwitchoverPhase = "failed" // refused or rolled back; see Switchover.Reason
-)
-
-// Open reports whether a switchover is requested or in progress.
-func (p SwitchoverPhase) Open() bool {
-	switch p {
-	case SwitchoverScheduled, SwitchoverPreparing, SwitchoverStopping, SwitchoverCommitted:
-		return true
-	default:
-		return false
-	}
-}
 
 // Switchover is the value of `switchover/master`. The requesting command writes Hostname, Timeline
 // and Destination, as in pgconsul, and an ID to recognize its request. The primary writes the rest.
@@ -50,16 +27,16 @@ type Switchover struct {
 	// Due is the scheduled start time (RFC 3339, UTC) by the primary's wall clock. If it is absent,
 	// the switchover starts immediately. Tolerance is the maximum delay after Due; the default is
 	// switchover.DefaultTolerance.
-	Due       time.Time `json:"due,omitzero"`
-	Tolerance Duration  `json:"tolerance,omitempty"`
+	Due       time.Time       `json:"due,omitzero"`
+	Tolerance record.Duration `json:"tolerance,omitempty"`
 
 	// Prepare is the timeout for the target to catch up while the primary still accepts writes. The
 	// default is the election timeout.
-	Prepare Duration `json:"prepare,omitempty"`
+	Prepare record.Duration `json:"prepare,omitempty"`
 
 	// Timeout is how long the requester is prepared to wait for the whole switchover; see
 	// admin.SwitchoverRequest.
-	Timeout Duration `json:"timeout,omitempty"`
+	Timeout record.Duration `json:"timeout,omitempty"`
 
 	// AbandonSlots allows a target that lacks logical slots of the primary.
 	AbandonSlots bool `json:"abandon_slots,omitempty"`
@@ -74,7 +51,7 @@ type Switchover struct {
 // Patroni's format, or "" if there is none.
 func (c Cluster) ShownSwitchover() string {
 	asked := c.Switchover.Value
-	if c.SwitchoverState.Value != SwitchoverScheduled || asked.Due.IsZero() {
+	if c.SwitchoverState.Value != record.SwitchoverScheduled || asked.Due.IsZero() {
 		return ""
 	}
 	return string(Encode(struct {

@@ -1,4 +1,4 @@
-package record_test
+package stored_test
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -14,8 +14,8 @@ import (
 // ignored.
 func TestSeenByCountsOnlyStandbys(t *testing.T) {
 	t.Parallel()
-	var c record.Cluster
-	c.History.Value = record.History{{ID: 1, Primary: "a", Timeline: 1}}
+	var c stored.Cluster
+	c.History.Value = stored.History{{ID: 1, Primary: "a", Timeline: 1}}
 	c.Quorum.Value.Config = quorum.Config{
 		Mode: quorum.ModeQuorum, K: 1, Primary: quorum.Member{Node: "a", Incarnation: "1"},
 		Members: []quorum.Member{{Node: "b", Incarnation: "1"}, {Node: "c", Incarnation: "1"}},
@@ -54,8 +54,8 @@ func TestSeenByCountsOnlyStandbys(t *testing.T) {
 // TestSeenByWithoutStandbys verifies that a primary is known to have reached its own timeline.
 func TestSeenByWithoutStandbys(t *testing.T) {
 	t.Parallel()
-	var c record.Cluster
-	c.History.Value = record.History{{ID: 1, Primary: "a", Timeline: 1}, {ID: 2, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 100}}
+	var c stored.Cluster
+	c.History.Value = stored.History{{ID: 1, Primary: "a", Timeline: 1}, {ID: 2, Primary: "a", Timeline: 2, Parent: 1, SwitchAt: 100}}
 	c.Quorum.Value.Config = quorum.Config{Mode: quorum.ModeAsync, Primary: quorum.Member{Node: "a", Incarnation: "1"}}
 	require.Equal(t, map[string]pg.Position{"a.1": {Timeline: 2, LSN: 100}}, c.SeenBy(2, 200, nil))
 }

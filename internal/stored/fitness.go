@@ -1,4 +1,4 @@
-package record
+package stored
 
 // Fitness is a node's evidence on whether its server could serve as the primary. It keeps its last
 // findings while the server is stopped or the cluster has no leader.
