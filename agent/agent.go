@@ -39,8 +39,7 @@ type Config struct {
 	// caller closes the store after Run has returned.
 	Store dcs.Store
 	// WrapPostgres decorates the controller that the node uses; see [pg.Trace] and [pg.Wrapper]. The
-	// result must unwrap to the argument. The function is called again when the agent creates a new
-	// controller, as after a restore.
+	// function is called again when the agent creates a new controller, as after a restore.
 	WrapPostgres func(pg.Controller) pg.Controller
 
 	// Logger receives the agent's log, in which case the log section and LogOutput are ignored. Its
@@ -68,7 +67,7 @@ func Run(ctx context.Context, cfg Config) error { return classify(run(ctx, cfg))
 // classify makes a configuration error match ErrConfig.
 func classify(err error) error {
 	_, invalid := errors.AsType[*config.Error](err)
-	if invalid || errors.Is(err, ha.ErrForeignData) || errors.Is(err, daemon.ErrOpaqueWrapper) {
+	if invalid || errors.Is(err, ha.ErrForeignData) {
 		return configError{err}
 	}
 	return err

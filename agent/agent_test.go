@@ -56,8 +56,6 @@ func TestExtensions(t *testing.T) {
 		Routes: map[string]http.Handler{"GET /app": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })},
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	cfg.WrapPostgres = func(c pg.Controller) pg.Controller { return struct{ pg.Controller }{c} }
-	require.ErrorIs(t, Run(ctx, cfg), ErrConfig)
 	var calls sync.Map
 	cfg.WrapPostgres = func(c pg.Controller) pg.Controller {
 		return pg.Trace(c, func(_ context.Context, method string) func(error) { calls.Store(method, true); return nil })

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/pg"
 )
 
 // NewNode validates cfg, loads the local state, and returns a node that is ready to run.
@@ -126,7 +127,7 @@ func assemble(cfg NodeConfig, elector *Elector, coordinator *SwitchoverCoordinat
 	shared := elector.cfg
 	e := &env{
 		cfg:      cfg,
-		optional: capabilitiesOf(cfg.Postgres),
+		witness:  cfg.Postgres.Supports(pg.FeatureWitness),
 		keys:     shared.Keys,
 		locker:   shared.Locker,
 		elector:  elector,
@@ -196,7 +197,7 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 	slots := &slotManager{env: e, consumers: n.consumers}
 	source := &sourceCluster{env: e}
 	prober, _ := cfg.Peers.(peer.Prober)
-	n.access = &reach.Access{Keeper: e.optional.accessKeeper, Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
+	n.access = &reach.Access{Keeper: e.serverWith(pg.FeatureAccess), Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
 	n.peers = &reach.Peers{
 		Prober: prober,
 		Prefix: e.keys.Prefix(),
@@ -234,7 +235,7 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 	}
 	n.standby = &standbyCluster{env: e, follower: n.follower, publisher: n.publisher, source: source}
 	n.promises = &promises{env: e, promiser: promiser, detector: &reach.Primary{
-		Pinger:    e.optional.pinger,
+		Pinger:    e.serverWith(pg.FeatureProbe),
 		Bound:     promiser.Bound,
 		OnChange:  e.notify,
 		Promised:  make(chan struct{}, 1),
@@ -243,7 +244,7 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 		AwaitTurn: e.awaitTurn,
 	}}
 	n.promises.transfer = &reach.Transfer{
-		Tester:    e.optional.transferTester,
+		Tester:    e.serverWith(pg.FeatureProbe),
 		OnChange:  e.notify,
 		Starved:   make(chan struct{}, 1),
 		Timing:    cfg.Timing,

@@ -21,9 +21,8 @@ import (
 
 // NodeConfig configures a [Node]. Cluster, Name, Store, Postgres, Disk, Host and Port are required.
 // Typically Store comes from dcs/etcd or one of its sibling packages, Postgres from pg/pgctl, Disk
-// from FileDisk, and Peers from ha/api. The node is a witness if Postgres is a pg.Witness, such as
-// pgctl.Witness. The node finds the optional interfaces of Postgres with [pg.As], and warns if one
-// that protects commits is missing.
+// from FileDisk, and Peers from ha/api. The node is a witness if Postgres has pg.FeatureWitness, as
+// pgctl.Witness does.
 type NodeConfig struct {
 	Namespace string // default "service"
 	Cluster   string
@@ -75,7 +74,7 @@ type NodeConfig struct {
 	// DrainTimeout is the time that each open transaction has to finish before a planned stop of the
 	// server: a switchover, a restart, a requested re-clone, a demotion or an exit. NodeStatus.Leaving
 	// is true during the wait, which is limited to Timing.ElectionTimeout. Zero selects 3 s, and a
-	// negative value disables the drain. See pg.TransactionReporter.
+	// negative value disables the drain.
 	DrainTimeout time.Duration
 	// DrainingClients lets a drain end as soon as the clients have finished; see the method of
 	// api.Handler with that name. It reports whether a client has yet to confirm the notice, which is

@@ -46,13 +46,9 @@ func (k *consumerManager) update(ctx context.Context, view slots.View) {
 }
 
 func (k *consumerManager) keep(ctx context.Context, consumers pg.Consumers) error {
-	keeper := k.optional.consumerKeeper
-	if keeper == nil {
-		return nil
-	}
 	ctx, cancel := k.request(ctx, "protecting logical replication slots")
 	defer cancel()
-	return keeper.KeepConsumers(ctx, consumers)
+	return k.cfg.Postgres.KeepConsumers(ctx, consumers)
 }
 
 // leave prepares a primary for running without an agent in maintenance mode. Nothing can confirm

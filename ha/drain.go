@@ -39,14 +39,10 @@ func (n *Node) stopPrimary(ctx context.Context, limit time.Duration) error {
 // finishArchiving archives the remaining WAL of the leader's stopped server. A failure is only
 // logged, because the files stay in the queue.
 func (n *Node) finishArchiving() {
-	finisher := n.optional.archiveFinisher
-	if finisher == nil {
-		return
-	}
 	term := n.leader.activeTerm
 	ctx, end := n.superviseStep(term.ctx, stepShutdown)
 	defer end()
-	if err := finisher.FinishArchiving(ctx, term.writeLease); err != nil {
+	if err := n.cfg.Postgres.FinishArchiving(ctx, term.writeLease); err != nil {
 		n.cfg.Logger.WarnContext(ctx, "could not archive the remaining WAL; the archive may be incomplete until a primary runs again", "error", err)
 	}
 }

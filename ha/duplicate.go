@@ -188,10 +188,12 @@ func (d *duplicateDetector) mayBeCopy(records Records) bool {
 
 // addressResponds reports whether a server responds at the address that this node advertises.
 func (d *duplicateDetector) addressResponds(ctx context.Context) bool {
-	pinger := d.optional.pinger
+	if !d.cfg.Postgres.Supports(pg.FeatureProbe) {
+		return false
+	}
 	ctx, cancel := d.request(ctx, "checking this node's address")
 	defer cancel()
-	return pinger != nil && pinger.Ping(ctx, pg.Upstream{Host: d.cfg.Host, Port: d.cfg.Port}) == nil
+	return d.cfg.Postgres.Ping(ctx, pg.Upstream{Host: d.cfg.Host, Port: d.cfg.Port}) == nil
 }
 
 // nameTaken describes the other agent that owns this node's name, or returns "" if there is none.

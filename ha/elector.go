@@ -30,17 +30,22 @@ import (
 // maximum_lag_on_failover.
 const DefaultMaxLag = clusterstate.DefaultMaxLag // 1 MiB
 
-// Voter is the part of the local server's controller that an Elector needs.
+// Voter is the part of a [pg.Controller] that an Elector needs.
 type Voter interface {
-	pg.Fencer
-	// Stop isolates a server that has no valid position by stopping it. See pg.Starter.
-	Stop(ctx context.Context, mode pg.StopMode) error
-}
-
-// streamer is a Voter that can stream missing WAL from another voter during an election.
-type streamer interface {
+	Supports(feature pg.Feature) bool
 	Status(ctx context.Context) (pg.Status, error)
+	SessionFailure() pg.SessionFailure
+
+	// These methods isolate the server and read the position for its vote.
+	Fence(ctx context.Context) error
+	Position(ctx context.Context) (pg.Position, error)
+	Stop(ctx context.Context, mode pg.StopMode) error
+	StoppedPosition(ctx context.Context) (pg.Position, pg.Lineage, error)
+
+	// These methods stream missing WAL from another voter.
 	Follow(ctx context.Context, up pg.Upstream) error
+	Fingerprint(ctx context.Context, at pg.Position) (pg.Fingerprint, error)
+	CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error
 }
 
 // ElectorConfig configures an [Elector]. Store, Locker, Keys, Postgres, Memory and Name are
@@ -493,8 +498,8 @@ func (e *Elector) vote(ctx context.Context, now Records, plan election.Plan) err
 		Doubt:       e.cfg.Memory.State().Doubt,
 	}
 	vote.Whole = vote.Doubt == ""
-	if server, ok := pg.As[streamer](e.cfg.Postgres); ok && vote.Member.IsWitness() {
-		status, err := server.Status(ctx)
+	if vote.Member.IsWitness() {
+		status, err := e.cfg.Postgres.Status(ctx)
 		if err != nil {
 			return fmt.Errorf("could not read the status of the witness: %w", err)
 		}
@@ -537,9 +542,8 @@ func (e *Elector) hasDelayedWAL() bool { return e.node.delayed != nil && e.node.
 // not count toward any commit, unless it streams under its member name and the source itself wins,
 // for example by an operator's decision. This node is then an ordinary standby of its promised term.
 func (e *Elector) catchUp(ctx context.Context, now Records, plan election.Plan) (again bool, err error) {
-	server, ok := pg.As[streamer](e.cfg.Postgres)
-	if !ok || e.node.upstream == nil {
-		return false, errors.New("this node is behind, but its controller cannot stream from another standby")
+	if e.node.upstream == nil {
+		return false, errors.New("this node is behind, but it cannot stream from another standby without an Instance or a Node")
 	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "catching up")
 	defer cancel()
@@ -549,7 +553,7 @@ func (e *Elector) catchUp(ctx context.Context, now Records, plan election.Plan) 
 	if i < 0 {
 		return true, nil // the source's vote has disappeared; read again
 	}
-	status, err := server.Status(ctx)
+	status, err := e.cfg.Postgres.Status(ctx)
 	if err != nil {
 		return false, fmt.Errorf("could not read the server status: %w", err)
 	}
@@ -564,7 +568,7 @@ func (e *Elector) catchUp(ctx context.Context, now Records, plan election.Plan) 
 		return false, err
 	}
 	up.NoDelay = true // a standby streams only after it has replayed its local WAL
-	err = e.cfg.Effects.Run("election/catch-up", func() error { return server.Follow(ctx, up) })
+	err = e.cfg.Effects.Run("election/catch-up", func() error { return e.cfg.Postgres.Follow(ctx, up) })
 	if err != nil {
 		return false, fmt.Errorf("could not follow %s: %w", plan.Source, err)
 	}

@@ -50,21 +50,17 @@ func (e *Elector) fencedPosition(ctx context.Context, now Records) (position pg.
 	return position, true, nil
 }
 
-// status returns the server's status, or errors.ErrUnsupported if the controller is not a streamer.
+// status returns the server's status.
 func (e *Elector) status(ctx context.Context) (pg.Status, error) {
-	server, ok := pg.As[streamer](e.cfg.Postgres)
-	if !ok {
-		return pg.Status{}, errors.ErrUnsupported
-	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.Request, "server status query")
 	defer cancel()
-	return server.Status(ctx)
+	return e.cfg.Postgres.Status(ctx)
 }
 
 // serverIsUnusable reports whether the node should vote from its files because its server has exited
 // or cannot be observed. A server that is in recovery or replaying WAL is left to finish.
 func (e *Elector) serverIsUnusable(ctx context.Context) bool {
-	if _, readable := pg.As[pg.FileReader](e.cfg.Postgres); !readable {
+	if !e.cfg.Postgres.Supports(pg.FeatureStoppedPosition) {
 		return false
 	}
 	status, err := e.status(ctx)
@@ -76,14 +72,11 @@ func (e *Elector) serverIsUnusable(ctx context.Context) bool {
 }
 
 // unfitReason returns the value of stored.Vote.Unfit for a fenced server.
-func (e *Elector) unfitReason(now Records) (reason string) {
-	if checker, ok := pg.As[pg.SessionChecker](e.cfg.Postgres); ok {
-		reason = checker.SessionFailure().Message
-	}
+func (e *Elector) unfitReason(now Records) string {
 	// The restart for the fence may have cured the sessions only briefly, so the record counts too. A
 	// standby that only waits for the end of a transaction is fit, because a promotion ends that.
 	own, _ := now.Member(e.cfg.Name)
-	reason = cmp.Or(reason, own.SessionFailure.Message)
+	reason := cmp.Or(e.cfg.Postgres.SessionFailure().Message, own.SessionFailure.Message)
 	if reason != "" || own.NoSessions {
 		return reason
 	}
@@ -111,8 +104,7 @@ func (e *Elector) stoppedPosition(ctx context.Context, now Records, cause error)
 	if err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) }); err != nil {
 		return pg.Position{}, errors.Join(cause, err)
 	}
-	reader, _ := pg.As[pg.FileReader](e.cfg.Postgres) // see serverIsUnusable
-	position, lineage, err := reader.StoppedPosition(ctx)
+	position, lineage, err := e.cfg.Postgres.StoppedPosition(ctx)
 	if err != nil {
 		return pg.Position{}, errors.Join(cause, err)
 	}
@@ -139,8 +131,8 @@ func (e *Elector) checkPosition(now Records, position pg.Position, lineage pg.Li
 // Lineage returns the timeline history for a position of the local server, as far as the server
 // reports it. Timeline 1 has no history.
 func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage {
-	if server, ok := pg.As[streamer](e.cfg.Postgres); ok && position.Timeline > 1 {
-		if status, err := server.Status(ctx); err == nil && status.Timeline == position.Timeline {
+	if position.Timeline > 1 {
+		if status, err := e.cfg.Postgres.Status(ctx); err == nil && status.Timeline == position.Timeline {
 			return status.Lineage
 		}
 	}

@@ -14,11 +14,11 @@ import (
 // unobservedVoter is a running server whose health is unknown.
 type unobservedVoter struct {
 	Voter
-	streamer
-	pg.FileReader
 
 	noSessions bool
 }
+
+func (unobservedVoter) Supports(pg.Feature) bool { return true }
 
 func (v unobservedVoter) Status(context.Context) (pg.Status, error) {
 	return pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, NoSessions: v.noSessions}, nil

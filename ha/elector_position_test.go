@@ -21,6 +21,7 @@ type unusableVoter struct {
 	cause  error
 }
 
+func (unusableVoter) Supports(pg.Feature) bool                    { return true }
 func (v unusableVoter) Fence(context.Context) error               { return v.cause }
 func (v unusableVoter) Status(context.Context) (pg.Status, error) { return v.status, nil }
 func (v unusableVoter) Follow(context.Context, pg.Upstream) error { return v.cause }

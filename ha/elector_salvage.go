@@ -2,7 +2,6 @@ package ha
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -42,8 +41,7 @@ func isForced(now Records) bool {
 // operator loses no more commits than necessary. It returns that voter, or "" if nothing more can be
 // gained. Errors count only as a lack of progress, because a forced failover is the last resort.
 func (e *Elector) salvageWAL(ctx context.Context, now Records) string {
-	server, ok := pg.As[streamer](e.cfg.Postgres)
-	if !isForced(now) || !ok || e.node.upstream == nil {
+	if !isForced(now) || e.node.upstream == nil {
 		return ""
 	}
 	s := &e.salvage
@@ -68,7 +66,7 @@ func (e *Elector) salvageWAL(ctx context.Context, now Records) string {
 		s.reached = 0
 	}
 	if !s.pointed || status.IsStandby() && status.Upstream == "" {
-		s.pointed = e.streamFrom(ctx, server, now, source, held)
+		s.pointed = e.streamFrom(ctx, now, source, held)
 	}
 	if reached > s.reached {
 		s.reached = reached
@@ -123,7 +121,7 @@ func forcedBallots(now Records) []record.Ballot {
 }
 
 // streamFrom points the server at another voter, and reports whether that has succeeded.
-func (e *Elector) streamFrom(ctx context.Context, server streamer, now Records, source string, held pg.Position) bool {
+func (e *Elector) streamFrom(ctx context.Context, now Records, source string, held pg.Position) bool {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout/2, "catching up")
 	defer cancel()
 	up, err := e.node.upstream(now, source)
@@ -133,7 +131,7 @@ func (e *Elector) streamFrom(ctx context.Context, server streamer, now Records, 
 	if err == nil {
 		up.NoDelay = true
 		up.Slot = "" // the source may have no slot for this node
-		err = e.cfg.Effects.Run("election/catch-up", func() error { return server.Follow(ctx, up) })
+		err = e.cfg.Effects.Run("election/catch-up", func() error { return e.cfg.Postgres.Follow(ctx, up) })
 	}
 	if err != nil {
 		e.salvage.err = err
@@ -156,15 +154,11 @@ func (e *Elector) checkSameWAL(ctx context.Context, up pg.Upstream, held pg.Posi
 	if !hasDiffered && !lineageIsUnknown {
 		return nil
 	}
-	comparer, ok := pg.As[pg.WALComparer](e.cfg.Postgres)
-	if !ok {
-		return errors.ErrUnsupported
-	}
-	last, err := comparer.Fingerprint(ctx, held)
+	last, err := e.cfg.Postgres.Fingerprint(ctx, held)
 	if err != nil {
 		return err
 	}
-	return comparer.CompareWAL(ctx, up, last)
+	return e.cfg.Postgres.CompareWAL(ctx, up, last)
 }
 
 // remainingLoss returns a loss without the WAL that the winner has received since it was named.

@@ -2,7 +2,6 @@ package ha
 
 import (
 	"context"
-	"errors"
 	"testing"
 	"time"
 
@@ -79,14 +78,6 @@ func TestSalvageComparesDoubtfulWAL(t *testing.T) {
 		e := &Elector{cfg: ElectorConfig{Memory: memory, Postgres: divergedVoter{}}}
 		require.ErrorIs(t, e.checkSameWAL(t.Context(), pg.Upstream{}, pg.Position{}), tc.want, name)
 	}
-}
-
-func TestSalvageRefusesWALThatItCannotCompare(t *testing.T) {
-	t.Parallel()
-	memory := newMemory(t)
-	require.NoError(t, memory.Update(func(s *localstate.LocalState) { s.Unproven = true }))
-	e := &Elector{cfg: ElectorConfig{Memory: memory, Postgres: struct{ Voter }{}}}
-	require.ErrorIs(t, e.checkSameWAL(t.Context(), pg.Upstream{}, pg.Position{}), errors.ErrUnsupported)
 }
 
 func TestSalvageRestartsTheDeadline(t *testing.T) {

@@ -27,11 +27,25 @@ import (
 
 // voter is a fake isolated standby with a fixed position.
 type voter struct {
+	pg.Unsupported
+
 	position pg.Position
 	fenced   bool
 	stopped  bool
 	err      error
 	onFence  func()
+}
+
+func (*voter) Supports(pg.Feature) bool                  { return false }
+func (*voter) Status(context.Context) (pg.Status, error) { return pg.Status{}, errors.ErrUnsupported }
+func (*voter) Follow(context.Context, pg.Upstream) error { return errors.ErrUnsupported }
+
+func (*voter) Fingerprint(context.Context, pg.Position) (pg.Fingerprint, error) {
+	return pg.Fingerprint{}, errors.ErrUnsupported
+}
+
+func (*voter) CompareWAL(context.Context, pg.Upstream, pg.Fingerprint) error {
+	return errors.ErrUnsupported
 }
 
 func (v *voter) Fence(context.Context) error {

@@ -28,7 +28,7 @@ import (
 // between reconcile steps, and the configuration never changes.
 type env struct {
 	cfg        NodeConfig
-	optional   capabilities // of cfg.Postgres
+	witness    bool // cfg.Postgres has pg.FeatureWitness
 	keys       record.Keys
 	locker     *lock.Locker
 	elector    *Elector
@@ -320,4 +320,12 @@ func (e *lastError) note(err error) bool {
 		*e = lastError(err.Error())
 	}
 	return err != nil && *e != before
+}
+
+// serverWith returns the controller if it supports a feature, and nil otherwise.
+func (e *env) serverWith(feature pg.Feature) pg.Controller {
+	if !e.cfg.Postgres.Supports(feature) {
+		return nil
+	}
+	return e.cfg.Postgres
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// fitnessChecks runs the checks of a pg.FitnessChecker one at a time, outside the loop. Only the loop's
+// fitnessChecks runs calls of CheckFitness one at a time, outside the loop. Only the loop's
 // goroutine uses the fields.
 type fitnessChecks struct {
 	evidence publish.Evidence
@@ -31,7 +31,7 @@ func (n *Node) fitnessView(v observation) publish.View {
 // startFitnessCheck starts a check if one is due.
 func (n *Node) startFitnessCheck(ctx context.Context, v observation) {
 	f := &n.fitness
-	if n.optional.fitnessChecker == nil || f.result != nil {
+	if !n.cfg.Postgres.Supports(pg.FeatureFitness) || f.result != nil {
 		return
 	}
 	view := n.fitnessView(v)
@@ -43,7 +43,7 @@ func (n *Node) startFitnessCheck(ctx context.Context, v observation) {
 	awaited := !f.evidence.Record(view.Now).Recent
 	f.result = result
 	f.running.Go(func() {
-		found, err := n.optional.fitnessChecker.CheckFitness(ctx, n.cfg.Host, suspects)
+		found, err := n.cfg.Postgres.CheckFitness(ctx, n.cfg.Host, suspects)
 		result <- fitnessResult{found, err}
 		if awaited {
 			n.notify()
@@ -83,9 +83,9 @@ func (n *Node) collectFitness(ctx context.Context, v observation) {
 // fitnessRecord returns the value of stored.Member.Fitness.
 func (n *Node) fitnessRecord() *stored.Fitness {
 	switch {
-	case n.optional.fitnessChecker != nil:
+	case n.cfg.Postgres.Supports(pg.FeatureFitness):
 		return n.fitness.evidence.Record(n.cfg.Clock.Now())
-	case n.isWitness() && n.optional.accessKeeper != nil: // Only its connections matter.
+	case n.isWitness() && n.cfg.Postgres.Supports(pg.FeatureAccess): // Only its connections matter.
 		return &stored.Fitness{Recent: true}
 	}
 	return nil

@@ -18,8 +18,16 @@ import (
 
 type fitnessFunc func(context.Context) (pg.Fitness, error)
 
-func (f fitnessFunc) CheckFitness(ctx context.Context, _ string, _ []string) (pg.Fitness, error) {
-	return f(ctx)
+type checkedServer struct {
+	pg.Controller
+
+	check fitnessFunc
+}
+
+func (checkedServer) Supports(feature pg.Feature) bool { return feature == pg.FeatureFitness }
+
+func (s checkedServer) CheckFitness(ctx context.Context, _ string, _ []string) (pg.Fitness, error) {
+	return s.check(ctx)
 }
 
 // TestCostOfFitnessChecks runs ten minutes of checks that never succeed.
@@ -44,10 +52,10 @@ func TestCostOfFitnessChecks(t *testing.T) {
 			n := Node{env: new(env)}
 			n.cfg.Clock = clock.New()
 			n.cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			n.optional.fitnessChecker = fitnessFunc(func(ctx context.Context) (pg.Fitness, error) {
+			n.cfg.Postgres = checkedServer{check: func(ctx context.Context) (pg.Fitness, error) {
 				calls.Add(1)
 				return tc.check(ctx)
-			})
+			}}
 			v := observation{server: pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true}}
 			for range 600 {
 				n.collectFitness(t.Context(), v)

@@ -204,7 +204,7 @@ func (f *follower) noteOpenAccess(v observation) {
 // voteWithoutServer lets the Elector vote from the files once the server has failed to start several
 // times. The other nodes may need that vote although this node cannot be promoted.
 func (f *follower) voteWithoutServer(ctx context.Context, records Records) error {
-	if f.optional.fileReader == nil || f.server.starts.failed < immediateStarts {
+	if !f.cfg.Postgres.Supports(pg.FeatureStoppedPosition) || f.server.starts.failed < immediateStarts {
 		return nil
 	}
 	if !slices.Contains(clusterstate.MissingVotes(records), f.self()) {
@@ -233,8 +233,8 @@ func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time
 		return shortPause, err
 	}
 	// The leader must learn within a TTL whether a failover would help; see lead.FailoverIsFutile.
-	if leader, _ := v.records.Member(term.Primary); !leader.SessionFailure.IsZero() && f.optional.sessionChecker != nil {
-		f.optional.sessionChecker.CheckSessions()
+	if leader, _ := v.records.Member(term.Primary); !leader.SessionFailure.IsZero() {
+		f.cfg.Postgres.CheckSessions()
 	}
 	to, why, unknown := f.chooseUpstream(v.records, term, v.server.Streams())
 	view := f.view(v, term, to)
@@ -302,9 +302,9 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 	if !v.server.Ended() && !v.server.Streams() {
 		view.Work = f.work().Recovery
 	}
-	view.Checkable = f.optional.streamChecker != nil
-	view.RewindsAlongside = f.optional.besideRewinder != nil
-	view.HasArchive = f.archiveReader() != nil
+	view.Checkable = f.cfg.Postgres.Supports(pg.FeatureCheckStream)
+	view.RewindsAlongside = f.cfg.Postgres.Supports(pg.FeatureRewindBeside)
+	view.HasArchive = f.cfg.Postgres.Supports(pg.FeatureCatchUp)
 	view.Witness = f.isWitness()
 	return view
 }
@@ -500,13 +500,12 @@ func (f *follower) identify(ctx context.Context, system string, to follow.Target
 
 // checkStream diagnoses why the server cannot stream from up, if the controller supports that.
 func (f *follower) checkStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
-	checker := f.optional.streamChecker
-	if checker == nil {
+	if !f.cfg.Postgres.Supports(pg.FeatureCheckStream) {
 		return nil
 	}
 	ctx, cancel := f.request(ctx, "asking "+up.Address()+" for its WAL")
 	defer cancel()
-	return checker.CheckStream(ctx, up, own)
+	return f.cfg.Postgres.CheckStream(ctx, up, own)
 }
 
 // startFollowing saves the term as the node's promised term and then points the server at its

@@ -141,7 +141,6 @@ func TestPreservedDataIsReplacedWithoutCopyOnlyByConsent(t *testing.T) {
 		e := &env{memory: &Memory{}, cfg: NodeConfig{
 			Postgres: fillingDisk{}, Clock: clock.NewMock(), Timing: Timing{}.Defaults(), Logger: slog.New(slog.DiscardHandler),
 		}}
-		e.optional = capabilitiesOf(e.cfg.Postgres)
 		unsupervised := func(ctx context.Context, _ string) (context.Context, func()) { return ctx, func() {} }
 		f := &follower{env: e, server: &server{env: e, supervise: unsupervised}, preserved: "it is ahead", withoutCopy: withoutCopy}
 		c := copyCommand{facts: safeguard.Facts{Ordered: true, Data: safeguard.Data{Present: true}}}

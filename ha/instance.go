@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/pg"
 )
 
 // Errors of an [Instance]. Test for them with [errors.Is].
@@ -154,7 +155,7 @@ func (cfg InstanceConfig) checkPieces() error {
 	switch {
 	case cfg.Postgres == nil, cfg.Locker == nil, cfg.Elector == nil, cfg.Tracker == nil, cfg.Coordinator == nil:
 		return errors.New("all five pieces are required: Postgres, Locker, Elector, Tracker and Coordinator")
-	case capabilitiesOf(cfg.Postgres).witness != nil:
+	case cfg.Postgres.Supports(pg.FeatureWitness):
 		return errors.New("a witness cannot run as an Instance; use NewNode")
 	}
 	elector := cfg.Elector.cfg

@@ -388,7 +388,7 @@ func (l *leader) switchoverSeen(records Records, server pg.Status) SwitchoverSee
 
 // mayWaive reports whether the cluster is healthy enough to enable fast failover.
 func (l *leader) mayWaive(records Records, server pg.Status) bool {
-	if l.optional.suspender == nil {
+	if !l.cfg.Postgres.Supports(pg.FeatureSuspend) {
 		return false // the server must be suspended if the promises expire
 	}
 	if !l.activeTerm.heartbeat.MayWaive() {

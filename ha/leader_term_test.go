@@ -61,7 +61,7 @@ func (s *guardedServer) takeDeadlines() []time.Duration {
 func runKeepDeadline(t *testing.T, server PostgresController) testLease {
 	t.Helper()
 	w := newTestLease(t, 1)
-	l := &leader{env: &env{optional: capabilitiesOf(server), cfg: NodeConfig{Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)}}}
+	l := &leader{env: &env{cfg: NodeConfig{Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)}}}
 	o := &activeTerm{writeLease: w.Lease}
 	o.ctx, o.cancel = context.WithCancelCause(t.Context())
 	o.background.Go(func() { l.keepDeadline(o) })
@@ -79,7 +79,7 @@ func TestUnguardedPrimaryCausesWarning(t *testing.T) {
 	t.Parallel()
 	server := &guardedServer{fails: fmt.Errorf("%w: %w", pg.ErrUnguarded, errors.ErrUnsupported)}
 	w := newTestLease(t, 1)
-	l := &leader{env: &env{optional: capabilitiesOf(server), cfg: NodeConfig{Name: "a", Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New()}}, activeTerm: &activeTerm{writeLease: w.Lease}}
+	l := &leader{env: &env{cfg: NodeConfig{Name: "a", Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New()}}, activeTerm: &activeTerm{writeLease: w.Lease}}
 	require.NoError(t, l.setDeadline(t.Context(), l.activeTerm))
 	require.Equal(t, []string{"PostgreSQL was started manually and is running without its guard, so it would keep running if pghad were killed; run pghad restart a to start it with a guard"}, l.warnings())
 	server.fails = nil
@@ -93,13 +93,12 @@ func TestMissingGuardIsLoggedOnce(t *testing.T) {
 		server   PostgresController
 		warnings int
 	}{
-		{struct{ PostgresController }{}, 1},
 		{&guardedServer{fails: errors.ErrUnsupported}, 1},
 		{&guardedServer{}, 0},
 	} {
 		var log strings.Builder
 		cfg := NodeConfig{Postgres: tt.server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		l, term := &leader{env: &env{cfg: cfg, optional: capabilitiesOf(cfg.Postgres)}}, &activeTerm{writeLease: newTestLease(t, 1).Lease}
+		l, term := &leader{env: &env{cfg: cfg}}, &activeTerm{writeLease: newTestLease(t, 1).Lease}
 		for range 2 {
 			require.NoError(t, l.setDeadline(t.Context(), term))
 		}
@@ -242,7 +241,7 @@ func TestMaintenanceWaitsOneTTLForAnOrphanedPromotion(t *testing.T) {
 	require.NoError(t, err)
 	clk := clock.NewMock()
 	cfg := NodeConfig{Timing: Timing{}.Defaults(), Clock: clk}
-	e := &env{optional: capabilitiesOf(&guardedServer{}), memory: local, cfg: cfg}
+	e := &env{memory: local, cfg: cfg}
 	l := &leader{env: e, server: &server{env: e, promoting: true, agentStart: clk.Now()}}
 	standby := pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RoleStandby}
 

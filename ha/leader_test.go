@@ -76,6 +76,8 @@ type stuckServer struct {
 	observations int
 }
 
+func (*stuckServer) SetDeadline(context.Context, func() time.Duration) error { return nil }
+
 func (s *stuckServer) StartPrimary(ctx context.Context, _ pg.Warrant, _ pg.SyncSetting) error {
 	<-ctx.Done()
 	return context.Cause(ctx)

@@ -19,12 +19,7 @@ const (
 )
 
 // work samples the server's counters. They never change if the controller does not report them.
-func (e *env) work() pg.Work {
-	if reporter := e.optional.workReporter; reporter != nil {
-		return reporter.Work()
-	}
-	return pg.Work{}
-}
+func (e *env) work() pg.Work { return e.cfg.Postgres.Work() }
 
 // whileWorking returns a context that is canceled when the server has made no progress for the given
 // time.

@@ -87,8 +87,8 @@ func (n *Node) CancelRestart(ctx context.Context) error {
 // The node then continues to replicate as before.
 //
 // It also overrides the preservation of data that may hold commits that the primary lacks (see
-// stored.Member.Preserved), and keeps that data if the controller is a pg.Retainer. If there is no
-// room for that, the error wraps both admin.ErrRefused and pg.ErrDiskFull.
+// stored.Member.Preserved), and keeps a copy of that data. If there is no room for that, the error
+// wraps both admin.ErrRefused and pg.ErrDiskFull.
 func (n *Node) Reinitialize(ctx context.Context, req ReinitializeRequest) error {
 	return n.requests.submit(ctx, &operatorRequest{Copy: true, reclone: req}, n.notify)
 }

@@ -204,7 +204,6 @@ func (n *Node) setStatus(status NodeStatus, lease *writelease.Lease) {
 // warnings returns the problems that do not affect service yet.
 func (n *Node) warnings() (codes, texts []string) {
 	all := slices.Concat(
-		warn.ControllerIncomplete.Each(n.optional.warnings()...),
 		warn.APIUnreachable.Each(n.peers.Warnings()...),
 		warn.ReplicationAccess.Each(n.access.Warnings()...),
 		warn.Unguarded.Each(n.leader.warnings()...),
@@ -252,8 +251,7 @@ func (n *Node) reportCopy(ctx context.Context, records Records, server pg.Status
 	n.problem = problem{} // time spent copying does not count toward a problem
 	n.announce(ctx, role.Plan{Action: role.Follow, Why: n.plan.Why}, v, why)
 	show(ctx)
-	reporter := n.optional.copyReporter
-	if reporter == nil {
+	if !n.cfg.Postgres.Supports(pg.FeatureCopyProgress) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -261,7 +259,7 @@ func (n *Node) reportCopy(ctx context.Context, records Records, server pg.Status
 	go func() {
 		defer close(ended)
 		for i := 1; timectx.Sleep(ctx, n.cfg.Clock, publishProgress*n.cfg.Timing.Observe) == nil; i++ {
-			copying, is := reporter.Copying()
+			copying, is := n.cfg.Postgres.Copying()
 			if !is || copying.Done == 0 {
 				continue
 			}

@@ -25,12 +25,14 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Leaver is the part of the local server's controller that a SwitchoverCoordinator needs.
+// Leaver is the part of a [pg.Controller] that a SwitchoverCoordinator needs.
 type Leaver interface {
-	pg.Yielder
-	Stop(ctx context.Context, mode pg.StopMode) error                // as in pg.Starter
-	Checkpoint(ctx context.Context) error                            // as in pg.SyncSetter
-	Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) // as in pg.Follower
+	OldestTransaction(ctx context.Context) (age time.Duration, open bool, err error)
+	Checkpoint(ctx context.Context) error
+	Yield(ctx context.Context, to string) (pg.Position, error)
+	Stop(ctx context.Context, mode pg.StopMode) error
+	Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error)
+	Work() pg.Work
 }
 
 // SwitchoverConfig configures a [SwitchoverCoordinator]. Store, Keys, Postgres, Memory and Name are
@@ -83,7 +85,7 @@ const (
 // Preparation times out after Timing.ElectionTimeout, or after the time given in the request. The
 // drain follows it; see SwitchoverSeen.DrainTimeout. The shutdown times out after
 // Timing.ElectionTimeout, or after what is left of the request's timeout, and the confirmation after
-// half of Timing.ElectionTimeout. If SwitchoverConfig.Postgres implements pg.WorkReporter, the
+// half of Timing.ElectionTimeout. If SwitchoverConfig.Postgres reports its work, the
 // checkpoint and the shutdown time out only when they make no progress.
 //
 // A SwitchoverCoordinator is not safe for concurrent use. Call Close when the term ends.
@@ -140,8 +142,7 @@ type SwitchoverSeen struct {
 	Busy        string // what must finish before the server may be stopped, or ""
 	// DrainTimeout is the time that each open transaction has to finish before the server is stopped.
 	// Zero selects 3 s, and a negative value disables the drain. The drain is limited to
-	// Timing.ElectionTimeout, and waits for transactions only if SwitchoverConfig.Postgres implements
-	// pg.TransactionReporter.
+	// Timing.ElectionTimeout.
 	DrainTimeout time.Duration
 	// Upstream returns the connection details of a node's server.
 	Upstream func(host string) (pg.Upstream, error)
@@ -312,7 +313,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 	// progress.
 	waitsForProgress := c.job.running() && asked.Timeout == 0 && mark.phase == record.SwitchoverPreparing
 	if waitsForProgress && c.cfg.Clock.Since(c.since) >= c.cfg.Timing.Observe {
-		if work := c.sample().Checkpoint; work != c.work {
+		if work := c.cfg.Postgres.Work().Checkpoint; work != c.work {
 			c.work = work
 			c.since = c.cfg.Clock.Now()
 		}
@@ -362,14 +363,6 @@ func (c *SwitchoverCoordinator) quorumProblem() string {
 		return ""
 	}
 	return "a quorum change has an unknown outcome"
-}
-
-// sample returns the server's counters, which never change if it does not report them.
-func (c *SwitchoverCoordinator) sample() pg.Work {
-	if reporter, ok := pg.As[pg.WorkReporter](c.cfg.Postgres); ok {
-		return reporter.Work()
-	}
-	return pg.Work{}
 }
 
 // maxHistorySize is the largest `history` record with which a switchover may start. The record is
@@ -589,7 +582,7 @@ func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, 
 		return end, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
 	left := time.Duration(asked.Timeout) - c.cfg.Clock.Since(c.started) - t.ElectionTimeout // reserved for the takeover
-	progress := func() uint64 { return c.sample().Counter() }
+	progress := func() uint64 { return c.cfg.Postgres.Work().Counter() }
 	ctx, cancel = timectx.WhileAdvancing(ctx, c.cfg.Clock, max(t.ElectionTimeout, left), "the primary's shutdown", progress)
 	defer cancel()
 	err = c.cfg.Effects.Run("switchover/yield", func() error {

@@ -12,11 +12,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// A node is a witness if its controller is a pg.Witness. It runs the same loop as a replica that
-// may not be promoted. This file contains the differences.
+// A node is a witness if its controller has pg.FeatureWitness. It runs the same loop as a replica
+// that may not be promoted. This file contains the differences.
 
 // isWitness reports whether the node stores only WAL.
-func (e *env) isWitness() bool { return e.optional.witness != nil }
+func (e *env) isWitness() bool { return e.witness }
 
 // checkKind rejects a saved state of the wrong kind. Other nodes identify a witness by its
 // incarnation, so a node can change its kind only together with its state.
@@ -46,9 +46,9 @@ func (e *env) incarnationFrom(nonce string) string {
 // the term of the records, or be about to discard its WAL. Otherwise that WAL may have commits that
 // no other node has.
 func (e *env) keepWAL(ctx context.Context, records Records) {
-	if witness := e.optional.witness; witness != nil {
+	if e.isWitness() {
 		from, _ := clusterstate.NeededWAL(records)
-		witness.KeepWAL(ctx, from)
+		e.cfg.Postgres.KeepWAL(ctx, from)
 	}
 }
 

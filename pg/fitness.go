@@ -1,19 +1,6 @@
 package pg
 
-import "context"
-
-// FitnessChecker is an optional interface of a Controller that tests whether the running server could
-// serve clients as the primary. Without it, every streaming replica counts toward a cluster's health.
-type FitnessChecker interface {
-	// CheckFitness tests the configuration and a few databases. Successive calls rotate through all
-	// databases, and prefer the suspects and those that have failed. Other servers connect to this one
-	// at host. An error means that the result is unknown.
-	//
-	// It may run concurrently with any other method, but not with itself.
-	CheckFitness(ctx context.Context, host string, suspects []string) (Fitness, error)
-}
-
-// Fitness is the result of FitnessChecker.CheckFitness.
+// Fitness is the result of Controller.CheckFitness.
 type Fitness struct {
 	// ConfigProblem describes why the server could not reload, restart or admit clients, or is "".
 	ConfigProblem string

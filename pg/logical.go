@@ -1,12 +1,12 @@
 package pg
 
 import (
-	"context"
 	"slices"
 )
 
-// QuorumSlot is the name of the physical slot through which a [ConsumerKeeper] holds back the
-// consumers of failover slots. It is also the application_name of the connection that advances it.
+// QuorumSlot is the name of the physical slot through which Controller.KeepConsumers holds back
+// the consumers of failover slots. It is also the application_name of the connection that advances
+// it.
 //
 // PostgreSQL holds these consumers back until all slots in synchronized_standby_slots have passed a
 // position. Listing the standbys' own slots would stall the consumers whenever one standby is down,
@@ -96,16 +96,4 @@ type Consumers struct {
 	// its slots advance, and a standby repeats the synchronization now. Each can otherwise take up to
 	// 30 seconds.
 	Expedite bool
-}
-
-// ConsumerKeeper is an optional interface of a Controller that lets the consumers of failover slots
-// continue after a failover. ha.Node uses it if the controller implements it.
-type ConsumerKeeper interface {
-	// KeepConsumers configures a running server. Call it on the primary and on every standby, whenever
-	// the server's role or Status.Logical changes, and every few seconds.
-	//
-	// If the server supports failover slots, KeepConsumers sets synchronized_standby_slots unless the
-	// user has set it. The setting outlives the controller, so that consumers wait while no controller
-	// is running. The error describes any problem that stalls consumers or prevents synchronization.
-	KeepConsumers(ctx context.Context, consumers Consumers) error
 }

@@ -25,11 +25,3 @@ const (
 
 // IsZero reports whether no session has failed.
 func (f SessionFailure) IsZero() bool { return f.Code == "" }
-
-// SessionChecker is an optional interface of an Observer that tests new sessions only occasionally.
-type SessionChecker interface {
-	// CheckSessions starts such a test without waiting for it.
-	CheckSessions()
-	// SessionFailure returns the current value of Status.SessionFailure without querying the server.
-	SessionFailure() SessionFailure
-}

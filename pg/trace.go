@@ -6,7 +6,7 @@ import (
 )
 
 // Trace returns a Controller that reports the calls of controller, for logs, metrics or spans. It
-// covers every method that returns an error, including those of the optional interfaces; see [As].
+// covers every method that returns an error.
 //
 // The start function runs before each call, and the function that it returns, unless nil, runs
 // afterward. Both must be safe for concurrent use. They must not block, because that would delay
@@ -15,12 +15,11 @@ func Trace(controller Controller, start func(ctx context.Context, method string)
 	return &traced{inner: controller, start: start}
 }
 
+// traced does not embed the controller, so that a new method cannot be forgotten.
 type traced struct {
 	inner Controller
 	start func(context.Context, string) func(error)
 }
-
-func (t *traced) Unwrap() Controller { return t.inner }
 
 // begin reports the start of a call. The returned function reports the result and returns it.
 func (t *traced) begin(ctx context.Context, method string) func(error) error {
@@ -143,109 +142,105 @@ func (t *traced) CloseGate(ctx context.Context) error {
 	return t.begin(ctx, "CloseGate")(t.inner.CloseGate(ctx))
 }
 
-// tracedOptional implements the optional interfaces. As returns it only for an interface that the
-// inner controller has.
-type tracedOptional struct{ traced *traced }
-
-func inner[T any](o tracedOptional) T {
-	found, _ := As[T](o.traced.inner)
-	return found
+func (t *traced) CatchUp(ctx context.Context, up Upstream) error {
+	return t.begin(ctx, "CatchUp")(t.inner.CatchUp(ctx, up))
 }
 
-func (o tracedOptional) ReadsArchive() bool { return inner[ArchiveReader](o).ReadsArchive() }
-
-func (o tracedOptional) CatchUp(ctx context.Context, up Upstream) error {
-	return o.traced.begin(ctx, "CatchUp")(inner[ArchiveReader](o).CatchUp(ctx, up))
+func (t *traced) RewindBeside(ctx context.Context, source Upstream) (Position, error) {
+	return begin[Position](ctx, t, "RewindBeside")(t.inner.RewindBeside(ctx, source))
 }
 
-func (o tracedOptional) RewindBeside(ctx context.Context, source Upstream) (Position, error) {
-	return begin[Position](ctx, o.traced, "RewindBeside")(inner[BesideRewinder](o).RewindBeside(ctx, source))
+func (t *traced) CheckStream(ctx context.Context, up Upstream, own Position) error {
+	return t.begin(ctx, "CheckStream")(t.inner.CheckStream(ctx, up, own))
 }
 
-func (o tracedOptional) CheckStream(ctx context.Context, up Upstream, own Position) error {
-	return o.traced.begin(ctx, "CheckStream")(inner[StreamChecker](o).CheckStream(ctx, up, own))
+func (t *traced) KeepAccess(ctx context.Context) error {
+	return t.begin(ctx, "KeepAccess")(t.inner.KeepAccess(ctx))
 }
 
-func (o tracedOptional) KeepAccess(ctx context.Context) error {
-	return o.traced.begin(ctx, "KeepAccess")(inner[AccessKeeper](o).KeepAccess(ctx))
+func (t *traced) TryAccess(ctx context.Context, up Upstream, rewind bool) error {
+	return t.begin(ctx, "TryAccess")(t.inner.TryAccess(ctx, up, rewind))
 }
 
-func (o tracedOptional) TryAccess(ctx context.Context, up Upstream, rewind bool) error {
-	return o.traced.begin(ctx, "TryAccess")(inner[AccessKeeper](o).TryAccess(ctx, up, rewind))
+func (t *traced) Ping(ctx context.Context, up Upstream) error {
+	return t.begin(ctx, "Ping")(t.inner.Ping(ctx, up))
 }
 
-func (o tracedOptional) Ping(ctx context.Context, up Upstream) error {
-	return o.traced.begin(ctx, "Ping")(inner[Pinger](o).Ping(ctx, up))
+func (t *traced) TestTransfer(ctx context.Context, up Upstream) error {
+	return t.begin(ctx, "TestTransfer")(t.inner.TestTransfer(ctx, up))
 }
 
-func (o tracedOptional) TestTransfer(ctx context.Context, up Upstream) error {
-	return o.traced.begin(ctx, "TestTransfer")(inner[TransferTester](o).TestTransfer(ctx, up))
+func (t *traced) SetDeadline(ctx context.Context, left func() time.Duration) error {
+	return t.begin(ctx, "SetDeadline")(t.inner.SetDeadline(ctx, left))
 }
 
-func (o tracedOptional) SetDeadline(ctx context.Context, left func() time.Duration) error {
-	return o.traced.begin(ctx, "SetDeadline")(inner[DeadlineSetter](o).SetDeadline(ctx, left))
+func (t *traced) ShortenDeadline(ctx context.Context, left func() time.Duration) error {
+	return t.begin(ctx, "ShortenDeadline")(t.inner.ShortenDeadline(ctx, left))
 }
 
-func (o tracedOptional) ShortenDeadline(ctx context.Context, left func() time.Duration) error {
-	return o.traced.begin(ctx, "ShortenDeadline")(inner[DeadlineShortener](o).ShortenDeadline(ctx, left))
+func (t *traced) Fingerprint(ctx context.Context, at Position) (Fingerprint, error) {
+	return begin[Fingerprint](ctx, t, "Fingerprint")(t.inner.Fingerprint(ctx, at))
 }
 
-func (o tracedOptional) Fingerprint(ctx context.Context, at Position) (Fingerprint, error) {
-	return begin[Fingerprint](ctx, o.traced, "Fingerprint")(inner[WALComparer](o).Fingerprint(ctx, at))
+func (t *traced) CompareWAL(ctx context.Context, up Upstream, f Fingerprint) error {
+	return t.begin(ctx, "CompareWAL")(t.inner.CompareWAL(ctx, up, f))
 }
 
-func (o tracedOptional) CompareWAL(ctx context.Context, up Upstream, f Fingerprint) error {
-	return o.traced.begin(ctx, "CompareWAL")(inner[WALComparer](o).CompareWAL(ctx, up, f))
+func (t *traced) KeepConsumers(ctx context.Context, consumers Consumers) error {
+	return t.begin(ctx, "KeepConsumers")(t.inner.KeepConsumers(ctx, consumers))
 }
 
-func (o tracedOptional) KeepConsumers(ctx context.Context, consumers Consumers) error {
-	return o.traced.begin(ctx, "KeepConsumers")(inner[ConsumerKeeper](o).KeepConsumers(ctx, consumers))
+func (t *traced) RecoveryEnd(ctx context.Context) (Position, error) {
+	return begin[Position](ctx, t, "RecoveryEnd")(t.inner.RecoveryEnd(ctx))
 }
 
-func (o tracedOptional) RecoveryEnd(ctx context.Context) (Position, error) {
-	return begin[Position](ctx, o.traced, "RecoveryEnd")(inner[RecoveryChecker](o).RecoveryEnd(ctx))
+func (t *traced) StandbyEnd(ctx context.Context, up Upstream) (Position, error) {
+	return begin[Position](ctx, t, "StandbyEnd")(t.inner.StandbyEnd(ctx, up))
 }
 
-func (o tracedOptional) StandbyEnd(ctx context.Context, up Upstream) (Position, error) {
-	return begin[Position](ctx, o.traced, "StandbyEnd")(inner[RecoveryChecker](o).StandbyEnd(ctx, up))
+func (t *traced) CanRetain(ctx context.Context) error {
+	return t.begin(ctx, "CanRetain")(t.inner.CanRetain(ctx))
 }
 
-func (o tracedOptional) CanRetain(ctx context.Context) error {
-	return o.traced.begin(ctx, "CanRetain")(inner[Retainer](o).CanRetain(ctx))
+func (t *traced) Retain(ctx context.Context, label string, move bool) (string, error) {
+	return begin[string](ctx, t, "Retain")(t.inner.Retain(ctx, label, move))
 }
 
-func (o tracedOptional) Retain(ctx context.Context, label string, move bool) (string, error) {
-	return begin[string](ctx, o.traced, "Retain")(inner[Retainer](o).Retain(ctx, label, move))
+func (t *traced) Suspend(ctx context.Context) error {
+	return t.begin(ctx, "Suspend")(t.inner.Suspend(ctx))
 }
 
-func (o tracedOptional) Suspend(ctx context.Context) error {
-	return o.traced.begin(ctx, "Suspend")(inner[Suspender](o).Suspend(ctx))
+func (t *traced) Resume(ctx context.Context) error {
+	return t.begin(ctx, "Resume")(t.inner.Resume(ctx))
 }
 
-func (o tracedOptional) Resume(ctx context.Context) error {
-	return o.traced.begin(ctx, "Resume")(inner[Suspender](o).Resume(ctx))
-}
-
-func (o tracedOptional) StoppedPosition(ctx context.Context) (Position, Lineage, error) {
-	end := o.traced.begin(ctx, "StoppedPosition")
-	position, lineage, err := inner[FileReader](o).StoppedPosition(ctx)
+func (t *traced) StoppedPosition(ctx context.Context) (Position, Lineage, error) {
+	end := t.begin(ctx, "StoppedPosition")
+	position, lineage, err := t.inner.StoppedPosition(ctx)
 	return position, lineage, end(err)
 }
 
-func (o tracedOptional) OldestTransaction(ctx context.Context) (time.Duration, bool, error) {
-	end := o.traced.begin(ctx, "OldestTransaction")
-	age, open, err := inner[TransactionReporter](o).OldestTransaction(ctx)
+func (t *traced) OldestTransaction(ctx context.Context) (time.Duration, bool, error) {
+	end := t.begin(ctx, "OldestTransaction")
+	age, open, err := t.inner.OldestTransaction(ctx)
 	return age, open, end(err)
 }
 
-func (o tracedOptional) CheckFitness(ctx context.Context, host string, suspects []string) (Fitness, error) {
-	return begin[Fitness](ctx, o.traced, "CheckFitness")(inner[FitnessChecker](o).CheckFitness(ctx, host, suspects))
+func (t *traced) CheckFitness(ctx context.Context, host string, suspects []string) (Fitness, error) {
+	return begin[Fitness](ctx, t, "CheckFitness")(t.inner.CheckFitness(ctx, host, suspects))
 }
 
-func (o tracedOptional) SwitchSegment(ctx context.Context) error {
-	return o.traced.begin(ctx, "SwitchSegment")(inner[SegmentSwitcher](o).SwitchSegment(ctx))
+func (t *traced) SwitchSegment(ctx context.Context) error {
+	return t.begin(ctx, "SwitchSegment")(t.inner.SwitchSegment(ctx))
 }
 
-func (o tracedOptional) FinishArchiving(ctx context.Context, lease Warrant) error {
-	return o.traced.begin(ctx, "FinishArchiving")(inner[ArchiveFinisher](o).FinishArchiving(ctx, lease))
+func (t *traced) FinishArchiving(ctx context.Context, lease Warrant) error {
+	return t.begin(ctx, "FinishArchiving")(t.inner.FinishArchiving(ctx, lease))
 }
+
+func (t *traced) Supports(feature Feature) bool         { return t.inner.Supports(feature) }
+func (t *traced) Copying() (Copying, bool)              { return t.inner.Copying() }
+func (t *traced) KeepWAL(ctx context.Context, from LSN) { t.inner.KeepWAL(ctx, from) }
+func (t *traced) Work() Work                            { return t.inner.Work() }
+func (t *traced) CheckSessions()                        { t.inner.CheckSessions() }
+func (t *traced) SessionFailure() SessionFailure        { return t.inner.SessionFailure() }

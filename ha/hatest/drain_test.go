@@ -144,7 +144,7 @@ func TestDrainDoesNotDelayFencing(t *testing.T) {
 			runDrain(t, "a", 30*time.Second, stop, func(w *hatest.World, _ func() ha.NodeStatus) {
 				w.CutPeers("a")
 				w.Cut("a", "dcs")
-				require.True(t, w.RunUntil(ha.DefaultTTL, func() bool { return !isRunning(w, "a") }))
+				require.True(t, w.RunUntil(ha.DefaultTTL, func() bool { return !isRunning(w, "a") || w.Cluster().Server("a").Suspended }))
 			})
 		})
 	}

@@ -30,15 +30,23 @@ type guard struct {
 // guardDelay is the guard's maximum reaction time.
 const guardDelay = 50 * time.Millisecond
 
-var (
-	_ pg.DeadlineSetter    = (*controller)(nil)
-	_ pg.DeadlineShortener = (*controller)(nil)
-)
-
 // errUnguarded is returned by the deadline methods if the host has no guard.
 var errUnguarded = fmt.Errorf("the server has no guard: %w", errors.ErrUnsupported)
 
-// SetDeadline implements pg.DeadlineSetter.
+// Supports implements pg.Controller. A world without guards counts as the decision to run without.
+func (c *controller) Supports(feature pg.Feature) bool {
+	hasGuard := c.agent.host.guard != nil
+	switch feature {
+	case pg.FeatureGuard:
+		return hasGuard
+	case pg.FeatureNoGuard:
+		return !hasGuard
+	default:
+		return c.Controller.Supports(feature)
+	}
+}
+
+// SetDeadline implements pg.Controller.
 func (c *controller) SetDeadline(ctx context.Context, left func() time.Duration) error {
 	g := c.agent.host.guard
 	if g == nil {
@@ -49,7 +57,7 @@ func (c *controller) SetDeadline(ctx context.Context, left func() time.Duration)
 	})
 }
 
-// ShortenDeadline implements pg.DeadlineShortener.
+// ShortenDeadline implements pg.Controller.
 func (c *controller) ShortenDeadline(ctx context.Context, left func() time.Duration) error {
 	g := c.agent.host.guard
 	if g == nil {
@@ -64,7 +72,7 @@ func (c *controller) ShortenDeadline(ctx context.Context, left func() time.Durat
 	})
 }
 
-// StartPrimary implements ha.Starter.
+// StartPrimary implements pg.Controller.
 func (c *controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
 	c.agent.host.starting++
 	defer func() { c.agent.host.starting-- }()
@@ -74,7 +82,7 @@ func (c *controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setti
 	return c.Controller.StartPrimary(ctx, warrant, setting)
 }
 
-// Promote implements ha.Promoter.
+// Promote implements pg.Controller.
 func (c *controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
 	if err := c.declare(ctx, (*guard).runs); err != nil {
 		return pg.Promotion{}, fmt.Errorf("promote: %w", err)

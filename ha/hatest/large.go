@@ -98,7 +98,7 @@ func (s *servers) work(h *host) (work pg.Work) {
 	return work
 }
 
-// Work implements pg.WorkReporter.
+// Work implements pg.Controller.
 func (c *controller) Work() pg.Work { return c.servers.work(c.host) }
 
 // working reports whether any server is in a long operation.

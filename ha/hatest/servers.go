@@ -142,7 +142,7 @@ type controller struct {
 	host    *host // the server's host
 }
 
-// Status implements ha.Observer. During a "hang-agent" incident it blocks and ignores ctx.
+// Status implements pg.Controller. During a "hang-agent" incident it blocks and ignores ctx.
 func (c *controller) Status(ctx context.Context) (pg.Status, error) {
 	if a := c.agent; a.hangs {
 		_, err := a.Exchange(context.WithoutCancel(ctx), "hang", "look", func(t *simworld.Task, _ digest) {
@@ -159,12 +159,12 @@ func (c *controller) Status(ctx context.Context) (pg.Status, error) {
 	return c.Controller.Status(ctx)
 }
 
-// Ping implements ha.Pinger.
+// Ping implements pg.Controller.
 func (c *controller) Ping(ctx context.Context, up pg.Upstream) error {
 	return c.probe(ctx, "ping", up, c.Controller.Ping)
 }
 
-// TestTransfer implements pg.TransferTester.
+// TestTransfer implements pg.Controller.
 func (c *controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
 	return c.probe(ctx, "transfer", up, c.Controller.TestTransfer)
 }
@@ -186,7 +186,7 @@ func (c *controller) probe(ctx context.Context, name string, up pg.Upstream, che
 	return check(ctx, up)
 }
 
-// CheckStream implements ha.StreamChecker.
+// CheckStream implements pg.Controller.
 func (c *controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	if c.agent.host.failure("stream/check") != nil {
 		return nil //nolint:nilerr // the check misses the problem
@@ -194,7 +194,7 @@ func (c *controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Pos
 	return c.Controller.CheckStream(ctx, up, own)
 }
 
-// Stop implements ha.Starter.
+// Stop implements pg.Controller.
 func (c *controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	if err := c.agent.effect(ctx, "stop/ask", c.agent.host, func() error { return nil }); err != nil {
 		return fmt.Errorf("stop: %w", err)

@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// SelfCheck implements ha.Observer. During the incident "fail NODE overload", it fails as it does on
+// SelfCheck implements pg.Controller. During the incident "fail NODE overload", it fails as it does on
 // a server that has more runnable processes than CPUs. The server keeps serving its clients.
 func (c *controller) SelfCheck(ctx context.Context) error {
 	if err := c.Controller.SelfCheck(ctx); err != nil {
@@ -19,7 +19,7 @@ func (c *controller) SelfCheck(ctx context.Context) error {
 	return nil
 }
 
-// RecoveryEnd implements pg.RecoveryChecker. During the incident "fail NODE read-wal", it fails as
+// RecoveryEnd implements pg.Controller. During the incident "fail NODE read-wal", it fails as
 // it does when a WAL file is unreadable.
 func (c *controller) RecoveryEnd(ctx context.Context) (pg.Position, error) {
 	end, err := c.Controller.RecoveryEnd(ctx)

@@ -18,8 +18,12 @@ const (
 // needsData lists the incidents that cannot happen to a witness.
 var needsData = []string{"promote-by-hand", "pause-replay", "hold-replay"}
 
-// witnessController adds pg.Witness to the controller of Plan.Witness.
+// witnessController is the controller of Plan.Witness.
 type witnessController struct{ *controller }
+
+func (c witnessController) Supports(feature pg.Feature) bool {
+	return feature == pg.FeatureWitness || c.controller.Supports(feature)
+}
 
 func (c witnessController) KeepWAL(ctx context.Context, from pg.LSN) {
 	trimmed := &c.agent.host.trimmed

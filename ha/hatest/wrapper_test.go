@@ -2,9 +2,10 @@ package hatest_test
 
 import (
 	"context"
-	"slices"
+	"io"
+	"log/slog"
 	"strings"
-	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -15,10 +16,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// TestWrappedController verifies that a wrapper with Unwrap changes no event of a simulation, and
-// that a node publishes a warning about a wrapper without it.
-func TestWrappedController(t *testing.T) {
-	const settings = `seed 1
+const wrapperSettings = `seed 1
 nodes 3
 clients 2 every=500ms
 length 45s
@@ -26,42 +24,80 @@ servers slowdown=1 retry=1s
 timing ttl=10s renew=3s margin=2s observe=1s request=2s removal=5s election=10s silence=1s
 network min=200µs max=2ms tail=20ms loss=0 stale=0
 `
-	run := func(incidents string, wrap func(pg.Controller) pg.Controller) (trace uint64, warned bool) {
-		plan, err := hatest.ParsePlan(settings + incidents)
-		require.NoError(t, err)
-		var once sync.Once
-		result := hatest.SimulateAgent(t, plan, func(ctx context.Context, env hatest.Env) error {
-			cfg := env.NodeConfig("orders", plan)
-			cfg.Postgres = wrap(cfg.Postgres)
-			cfg.Events.Status = func(status ha.NodeStatus) {
-				if status.Records == nil {
-					return
-				}
-				published, _ := status.Records.Member(status.Name)
-				if slices.ContainsFunc(published.Warnings, func(text string) bool { return strings.Contains(text, "pg.RecoveryChecker") }) {
-					once.Do(func() { warned = true })
-				}
-			}
-			node, err := ha.NewNode(cfg)
-			if err != nil {
-				return err
-			}
-			assert.Equal(t, cfg.Name, node.Status().Name, "a node must identify itself to watchers before its first step")
-			env.Serve(node.Promise)
-			env.Obey(node)
-			return node.Run(ctx)
-		}, nil)
-		require.Nil(t, result.Violation, incidents)
-		return result.Trace, warned
-	}
+
+// simulateChanged runs a plan on nodes whose configuration has been changed.
+func simulateChanged(t *testing.T, incidents string, change func(*ha.NodeConfig)) hatest.Result {
+	t.Helper()
+	plan, err := hatest.ParsePlan(wrapperSettings + incidents)
+	require.NoError(t, err)
+	return hatest.SimulateAgent(t, plan, func(ctx context.Context, env hatest.Env) error {
+		cfg := env.NodeConfig("orders", plan)
+		change(&cfg)
+		node, err := ha.NewNode(cfg)
+		if err != nil {
+			return err
+		}
+		assert.Equal(t, cfg.Name, node.Status().Name, "a node must identify itself to watchers before its first step")
+		env.Serve(node.Promise)
+		env.Obey(node)
+		return node.Run(ctx)
+	}, nil)
+}
+
+// TestWrappedController verifies that wrappers change no event of a simulation.
+func TestWrappedController(t *testing.T) {
 	for _, incidents := range []string{"guard\nat 30s crash leader for 10s", "at 30s damage-wal leader 2000 server for 1s"} {
-		plain, _ := run(incidents, func(c pg.Controller) pg.Controller { return c })
-		wrapped, warned := run(incidents, func(c pg.Controller) pg.Controller {
-			return pg.Wrapper{Controller: pg.Trace(c, func(context.Context, string) func(error) { return nil })}
+		plain := simulateChanged(t, incidents, func(*ha.NodeConfig) {})
+		require.Nil(t, plain.Violation, incidents)
+		wrapped := simulateChanged(t, incidents, func(cfg *ha.NodeConfig) {
+			traced := pg.Trace(cfg.Postgres, func(context.Context, string) func(error) { return nil })
+			cfg.Postgres = struct{ pg.Controller }{pg.Wrapper{Controller: traced}}
 		})
-		require.Equal(t, plain, wrapped, incidents)
-		require.False(t, warned)
+		require.Equal(t, plain.Trace, wrapped.Trace, incidents)
 	}
-	_, warned := run("", func(c pg.Controller) pg.Controller { return struct{ pg.Controller }{c} })
-	require.True(t, warned)
+}
+
+// minimalController has the required methods of the model and the defaults of pg.Unsupported, which
+// take precedence because they are embedded less deeply.
+type minimalController struct {
+	pg.Unsupported
+	nestedController
+
+	noGuard bool
+}
+
+type nestedController struct{ pg.Controller }
+
+func (c minimalController) Supports(feature pg.Feature) bool {
+	return c.noGuard && feature == pg.FeatureNoGuard
+}
+
+func TestControllerWithoutFeaturesFailsOver(t *testing.T) {
+	result := simulateChanged(t, "at 30s crash leader for 10s", func(cfg *ha.NodeConfig) {
+		cfg.Postgres = minimalController{nestedController: nestedController{cfg.Postgres}, noGuard: true}
+	})
+	require.Nil(t, result.Violation)
+}
+
+func TestClusterIsNotCreatedWithoutGuard(t *testing.T) {
+	var initialized, explained atomic.Bool
+	simulateChanged(t, "", func(cfg *ha.NodeConfig) {
+		cfg.Postgres = pg.Trace(minimalController{nestedController: nestedController{cfg.Postgres}}, func(_ context.Context, method string) func(error) {
+			if method == "Init" {
+				initialized.Store(true)
+			}
+			return nil
+		})
+		cfg.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{
+			Level: slog.LevelWarn,
+			ReplaceAttr: func(_ []string, attr slog.Attr) slog.Attr {
+				if strings.Contains(attr.Value.String(), "pg.FeatureNoGuard") {
+					explained.Store(true)
+				}
+				return attr
+			},
+		}))
+	})
+	require.False(t, initialized.Load())
+	require.True(t, explained.Load())
 }

@@ -53,7 +53,7 @@ type View struct {
 	Problems []string `json:"problems"`
 	// CodedProblems has the same entries as Problems, with their codes.
 	// These are the codes of [Health.Warnings], and api_unreachable, app_password, archive_gap,
-	// archive_timelines, certificate, collation, config_rejected, controller_incomplete,
+	// archive_timelines, certificate, collation, config_rejected,
 	// discarded_data, disk_space, duplicate_node, hba_overridden, late_heartbeats, no_sessions,
 	// prepared_transaction, reclone_failed, replication_access, slot_inactive, slot_lost,
 	// slots_exhausted, slow_failover, unarchived_wal, unguarded, unprotected_api,

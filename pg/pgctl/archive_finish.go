@@ -14,8 +14,6 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.ArchiveFinisher = (*Controller)(nil)
-
 const (
 	// finishWindow is the time in which FinishArchiving starts commands.
 	finishWindow = 10 * time.Second
@@ -24,7 +22,7 @@ const (
 	finishTimeout = 2 * finishWindow
 )
 
-// FinishArchiving implements pg.ArchiveFinisher. It starts no archive command after 10 seconds, and
+// FinishArchiving implements pg.Controller. It starts no archive command after 10 seconds, and
 // returns after at most 20.
 func (c *Controller) FinishArchiving(ctx context.Context, lease pg.Warrant) error {
 	ctx, cancel := timectx.With(ctx, c.clock, finishTimeout, "archiving the remaining WAL")

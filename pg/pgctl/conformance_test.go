@@ -181,7 +181,7 @@ func (s *realServers) Prepare(ctx context.Context) error {
 }
 
 // Control implements pgtest.Servers.
-func (s *realServers) Control(node string) pgtest.Control { return s.nodes[node] }
+func (s *realServers) Control(node string) pg.Controller { return s.nodes[node] }
 
 // Route implements pgtest.Servers.
 func (s *realServers) Route(from, to string) pg.Upstream {

@@ -17,7 +17,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/slots"
 )
 
-// consumerKeeper implements pg.ConsumerKeeper.
+// consumerKeeper implements pg.Controller.KeepConsumers.
 type consumerKeeper struct {
 	*base
 	settings *settingsRecord
@@ -33,7 +33,7 @@ type consumerKeeper struct {
 	trouble    error // why the task cannot confirm positions
 }
 
-// KeepConsumers implements pg.ConsumerKeeper.
+// KeepConsumers implements pg.Controller.
 func (c *Controller) KeepConsumers(ctx context.Context, consumers pg.Consumers) error {
 	if c.cfg.version < conf.SyncedSlotsVersion {
 		return nil

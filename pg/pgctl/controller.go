@@ -14,21 +14,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var (
-	_ pg.Controller        = (*Controller)(nil)
-	_ pg.StreamChecker     = (*Controller)(nil)
-	_ pg.AccessKeeper      = (*Controller)(nil)
-	_ pg.WALComparer       = (*Controller)(nil)
-	_ pg.ConsumerKeeper    = (*Controller)(nil)
-	_ pg.ArchiveReader     = (*Controller)(nil)
-	_ pg.Retainer          = (*Controller)(nil)
-	_ pg.FileReader        = (*Controller)(nil)
-	_ pg.WorkReporter      = (*Controller)(nil)
-	_ pg.FitnessChecker    = (*Controller)(nil)
-	_ pg.Pinger            = (*Controller)(nil)
-	_ pg.DeadlineSetter    = (*Controller)(nil)
-	_ pg.DeadlineShortener = (*Controller)(nil)
-)
+var _ pg.Controller = (*Controller)(nil)
 
 // Controller controls one PostgreSQL server. It implements pg.Controller, whose documentation is
 // its contract, and the optional interfaces of package pg.

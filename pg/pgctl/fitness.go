@@ -100,7 +100,7 @@ type fitnessRow struct {
 	Databases    map[string]string `json:"databases"` // locked, dormant or "", by name
 }
 
-// CheckFitness implements pg.FitnessChecker.
+// CheckFitness implements pg.Controller.
 func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []string) (pg.Fitness, error) {
 	f := c.fitness
 	// A login costs more than the query, so the first attempt is also the test of its database. The

@@ -13,7 +13,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Init implements pg.Starter. An interrupted initdb is restarted from scratch. Like Adopt and TakeOver,
+// Init implements pg.Controller. An interrupted initdb is restarted from scratch. Like Adopt and TakeOver,
 // Init returns pg.ErrUnsupported if the commit module or the guard is unavailable, unless Config opts out.
 func (c *Controller) Init(ctx context.Context) error {
 	return c.opLock.run(ctx, "initialize data directory", func(ctx context.Context) error {
@@ -68,7 +68,7 @@ func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
 	})
 }
 
-// StartStandby implements pg.Starter. If the server is already running as a standby, StartStandby
+// StartStandby implements pg.Controller. If the server is already running as a standby, StartStandby
 // waits until it accepts the controller's connection and then behaves like Follow. Client access is
 // open, subject to Config.HBA, so that the standby can serve reads.
 func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
@@ -83,7 +83,7 @@ func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	})
 }
 
-// StartPrimary implements pg.Starter. It checks the write lease immediately before it starts the
+// StartPrimary implements pg.Controller. It checks the write lease immediately before it starts the
 // server, and repeatedly until the server accepts the controller's connection. If the lease expires
 // in the meantime, it stops the server in immediate mode.
 func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
@@ -95,7 +95,7 @@ func (c *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setti
 	})
 }
 
-// Stop implements pg.Starter.
+// Stop implements pg.Controller.
 func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	if mode != pg.StopFast && mode != pg.StopImmediate {
 		return fmt.Errorf("could not stop PostgreSQL: invalid mode %q: must be %s or %s", mode, pg.StopFast, pg.StopImmediate)
@@ -174,18 +174,18 @@ func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration
 	return nil
 }
 
-// Status implements pg.Observer.
+// Status implements pg.Controller.
 func (c *Controller) Status(ctx context.Context) (pg.Status, error) { return c.observer.status(ctx) }
 
-// Work implements pg.WorkReporter.
+// Work implements pg.Controller.
 func (c *Controller) Work() pg.Work { return c.server.work() }
 
-// WaitChange implements pg.Observer.
+// WaitChange implements pg.Controller.
 func (c *Controller) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	return c.server.waitChange(ctx, seen)
 }
 
-// OnDisk implements pg.Observer.
+// OnDisk implements pg.Controller.
 func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 	// The files of a running server are only read. That must not wait for another operation, which
 	// may itself be waiting for a server that does not respond.
@@ -210,7 +210,7 @@ func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 	return disk, err
 }
 
-// SelfCheck implements pg.Observer. It emits a transactional logical message, which is a commit
+// SelfCheck implements pg.Controller. It emits a transactional logical message, which is a commit
 // that waits for the local flush but not for any standby. At the wraparound limit, it emits a
 // message that needs no transaction ID, and verifies that the WAL writer flushes it. It then checks
 // that the postmaster can fork, unless the postmaster is idle and has no new children. Every ten
@@ -227,8 +227,8 @@ func (c *Controller) SelfCheck(ctx context.Context) error {
 	return nil
 }
 
-// Follow implements pg.Follower. A server that has run with a placeholder history file (see
-// pg.Promoter) is restarted instead of reloaded.
+// Follow implements pg.Controller. A server that has run with a placeholder history file (see
+// pg.Controller.Promote) is restarted instead of reloaded.
 func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 	return c.opLock.run(ctx, "follow", func(ctx context.Context) error {
 		if _, err := c.server.requireRunning(); err != nil {
@@ -241,7 +241,7 @@ func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 	})
 }
 
-// Identify implements pg.Follower. It needs only one connection, because a walsender that is
+// Identify implements pg.Controller. It needs only one connection, because a walsender that is
 // connected to a database accepts both replication commands and SQL.
 //
 // The position and the timeline come from a single IDENTIFY_SYSTEM result, in which a standby
@@ -259,7 +259,7 @@ func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 	return remote, nil
 }
 
-// CheckStream implements pg.StreamChecker. It uses one connection to the other server to check for
+// CheckStream implements pg.Controller. It uses one connection to the other server to check for
 // the WAL, the history files and the slot that the standby will request.
 func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	if err := c.peers.withFallback(ctx, up, func(p *peers) error { return p.checkStream(ctx, up, own) }); err != nil {
@@ -268,7 +268,7 @@ func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Pos
 	return nil
 }
 
-// Fingerprint implements pg.WALComparer. The digest covers the record and up to 64 kB of WAL before
+// Fingerprint implements pg.Controller. The digest covers the record and up to 64 kB of WAL before
 // it. Two servers may return different digests for the same record, so use CompareWAL to compare
 // them. A record that starts more than 2 MB before the position is not found.
 func (c *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
@@ -279,7 +279,7 @@ func (c *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerpr
 	return f, nil
 }
 
-// CompareWAL implements pg.WALComparer. It also returns pg.ErrDiverged if the other server's
+// CompareWAL implements pg.Controller. It also returns pg.ErrDiverged if the other server's
 // timeline history excludes the record, even if the server no longer has WAL at that position. If
 // the replication role may not read files, the WAL is fetched with the replication protocol. If the
 // server refuses that too, the error wraps errors.ErrUnsupported.
@@ -290,7 +290,7 @@ func (c *Controller) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Finger
 	return nil
 }
 
-// KeepAccess implements pg.AccessKeeper. It repairs the replication role on a primary. With
+// KeepAccess implements pg.Controller. It repairs the replication role on a primary. With
 // Config.UnmanagedRole, it only reports the problems, in an error of kind pg.ErrReplicationRole.
 func (c *Controller) KeepAccess(ctx context.Context) error {
 	return c.opLock.run(ctx, "maintain replication role", func(ctx context.Context) error {
@@ -301,18 +301,18 @@ func (c *Controller) KeepAccess(ctx context.Context) error {
 	})
 }
 
-// TryAccess implements pg.AccessKeeper. It opens and closes a replication connection and, if rewind
+// TryAccess implements pg.Controller. It opens and closes a replication connection and, if rewind
 // is true, a regular connection like the one that pg_rewind uses.
 func (c *Controller) TryAccess(ctx context.Context, up pg.Upstream, rewind bool) error {
 	return c.peers.tryRoles(ctx, up, rewind)
 }
 
-// Ping implements pg.Pinger.
+// Ping implements pg.Controller.
 func (c *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 	return diagnose.Unresponsive(c.peers.tryRoles(ctx, up, false))
 }
 
-// Fence implements pg.Fencer.
+// Fence implements pg.Controller.
 func (c *Controller) Fence(ctx context.Context) error {
 	return c.opLock.run(ctx, "fence PostgreSQL", func(ctx context.Context) error {
 		if err := c.fencer.fence(ctx); err != nil {
@@ -322,7 +322,7 @@ func (c *Controller) Fence(ctx context.Context) error {
 	})
 }
 
-// Position implements pg.Fencer.
+// Position implements pg.Controller.
 func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "position", func(ctx context.Context) (pg.Position, error) {
 		position, err := c.fencer.position(ctx)
@@ -333,7 +333,7 @@ func (c *Controller) Position(ctx context.Context) (pg.Position, error) {
 	})
 }
 
-// StoppedPosition implements pg.FileReader.
+// StoppedPosition implements pg.Controller.
 func (c *Controller) StoppedPosition(ctx context.Context) (pg.Position, pg.Lineage, error) {
 	var position pg.Position
 	var lineage pg.Lineage
@@ -349,7 +349,7 @@ func (c *Controller) StoppedPosition(ctx context.Context) (pg.Position, pg.Linea
 	return position, lineage, err
 }
 
-// Promote implements pg.Promoter.
+// Promote implements pg.Controller.
 func (c *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
 	return runForResult(ctx, c.opLock, "promote PostgreSQL", func(ctx context.Context) (pg.Promotion, error) {
 		promotion, err := c.promoter.promote(ctx, warrant, next, kept)
@@ -360,13 +360,13 @@ func (c *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Ti
 	})
 }
 
-// DropSenders implements pg.Promoter. It terminates only the walsenders that are running when it is
+// DropSenders implements pg.Controller. It terminates only the walsenders that are running when it is
 // called. Standbys may reconnect, and their new walsenders have the new setting.
 func (c *Controller) DropSenders(ctx context.Context) error {
 	return c.gate.endSenders(ctx)
 }
 
-// Yield implements pg.Yielder. Before the shutdown, while clients are still writing, it writes a
+// Yield implements pg.Controller. Before the shutdown, while clients are still writing, it writes a
 // record and waits for the standbys to flush it. An error up to that point, for example because the
 // target is not streaming, wraps pg.ErrNotStopped and leaves the primary running. The same check
 // identifies the other standbys that are hung or disconnected. Their walsenders are terminated at
@@ -384,7 +384,7 @@ func (c *Controller) Yield(ctx context.Context, to string) (pg.Position, error) 
 	})
 }
 
-// CloseGate implements pg.Gatekeeper.
+// CloseGate implements pg.Controller.
 func (c *Controller) CloseGate(ctx context.Context) error {
 	return c.opLock.run(ctx, "close client access", func(ctx context.Context) error {
 		if _, err := c.server.requireRunning(); err != nil {
@@ -394,7 +394,7 @@ func (c *Controller) CloseGate(ctx context.Context) error {
 	})
 }
 
-// OpenGate implements pg.Gatekeeper. If PostgreSQL rejects a line of Config.HBA, OpenGate returns
+// OpenGate implements pg.Controller. If PostgreSQL rejects a line of Config.HBA, OpenGate returns
 // an error and client access stays closed.
 func (c *Controller) OpenGate(ctx context.Context) error {
 	return c.opLock.run(ctx, "open client access", func(ctx context.Context) error {
@@ -405,7 +405,7 @@ func (c *Controller) OpenGate(ctx context.Context) error {
 	})
 }
 
-// SetSync implements pg.SyncSetter. The value persists across restarts of the server and the
+// SetSync implements pg.Controller. The value persists across restarts of the server and the
 // controller, and across rewinds and clones.
 func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error {
 	return c.opLock.run(ctx, "set synchronous_standby_names", func(ctx context.Context) error {
@@ -416,17 +416,17 @@ func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error 
 	})
 }
 
-// SyncView implements pg.SyncSetter. It first completes any settings change that was interrupted by
+// SyncView implements pg.Controller. It first completes any settings change that was interrupted by
 // a canceled context or by a crash of the previous controller. The setting that it returns
 // therefore stays in effect until the next SetSync.
 func (c *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
 	return c.config.currentSyncView(ctx)
 }
 
-// Checkpoint implements pg.SyncSetter.
+// Checkpoint implements pg.Controller.
 func (c *Controller) Checkpoint(ctx context.Context) error { return c.sessions.checkpoint(ctx) }
 
-// EnsureSlots implements pg.SlotKeeper. An inactive slot that has lost its WAL (see
+// EnsureSlots implements pg.Controller. An inactive slot that has lost its WAL (see
 // max_slot_wal_keep_size) is re-created, because its standby will need the slot after it has been
 // re-cloned.
 //
@@ -492,7 +492,7 @@ func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
 	})
 }
 
-// Rewind implements pg.Rebuilder. The server must have shut down cleanly; if it has not, start it
+// Rewind implements pg.Controller. The server must have shut down cleanly; if it has not, start it
 // as a standby and stop it with a fast shutdown. pg_rewind is not allowed to run crash recovery
 // itself, because that would finish recovery on the old timeline. Nothing is changed until a dry
 // run has succeeded.
@@ -506,7 +506,7 @@ func (c *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Positio
 	})
 }
 
-// Clone implements pg.Rebuilder. The old data stays in place until the copy is complete. If the
+// Clone implements pg.Controller. The old data stays in place until the copy is complete. If the
 // clone is interrupted before then, the next operation rolls it back.
 func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "clone", func(ctx context.Context) (pg.Position, error) {
@@ -521,7 +521,7 @@ func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position
 	})
 }
 
-// CloneBeside implements pg.Rebuilder. The data directory's file system needs enough free space for
+// CloneBeside implements pg.Controller. The data directory's file system needs enough free space for
 // a second copy of the data, plus a margin. The space is not checked for a CloneCommand.
 func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "clone alongside existing data", func(ctx context.Context) (pg.Position, error) {
@@ -533,10 +533,29 @@ func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Po
 	})
 }
 
-// ReadsArchive implements pg.ArchiveReader.
-func (c *Controller) ReadsArchive() bool { return c.archiving.Load().RestoreCommand != "" }
+// Supports implements pg.Controller. It reports every feature except pg.FeatureWitness.
+// pg.FeatureCatchUp requires a restore command, and Config.NoGuard replaces pg.FeatureGuard with
+// pg.FeatureNoGuard.
+func (c *Controller) Supports(feature pg.Feature) bool {
+	switch feature {
+	case pg.FeatureGuard:
+		return !c.cfg.NoGuard // Init refuses a configured guard that cannot run
+	case pg.FeatureNoGuard:
+		return c.cfg.NoGuard
+	case pg.FeatureCatchUp:
+		return c.archiving.Load().RestoreCommand != ""
+	case pg.FeatureSuspend, pg.FeatureProbe, pg.FeatureStoppedPosition, pg.FeatureCheckStream,
+		pg.FeatureRewindBeside, pg.FeatureCopyProgress, pg.FeatureAccess, pg.FeatureFitness:
+		return true
+	default:
+		return false
+	}
+}
 
-// CatchUp implements pg.ArchiveReader. The file system of pg_wal needs room for all of the missing
+// KeepWAL implements pg.Controller. It does nothing, because the server is not a witness.
+func (*Controller) KeepWAL(context.Context, pg.LSN) {}
+
+// CatchUp implements pg.Controller. The file system of pg_wal needs room for all of the missing
 // WAL, because none of it is replayed before all of it has been checked.
 func (c *Controller) CatchUp(ctx context.Context, up pg.Upstream) error {
 	return c.opLock.run(ctx, "fetch WAL from the archive", func(ctx context.Context) error {
@@ -544,7 +563,7 @@ func (c *Controller) CatchUp(ctx context.Context, up pg.Upstream) error {
 	})
 }
 
-// CanRetain implements pg.Retainer. Each file system needs as much free space as the data and the
+// CanRetain implements pg.Controller. Each file system needs as much free space as the data and the
 // WAL use on it, plus a margin.
 func (c *Controller) CanRetain(ctx context.Context) error {
 	if err := c.swap.CanRetain(ctx); err != nil {
@@ -553,7 +572,7 @@ func (c *Controller) CanRetain(ctx context.Context) error {
 	return nil
 }
 
-// Retain implements pg.Retainer. It keeps the data in DataDir.discarded-LABEL, and tablespaces and
+// Retain implements pg.Controller. It keeps the data in DataDir.discarded-LABEL, and tablespaces and
 // an external WAL directory alongside their locations in the same way. It returns "" if there is no
 // data. If the label has been used, it returns the existing directory and leaves the current data
 // in place, unless that data is unchanged since it was copied.
@@ -578,7 +597,7 @@ func (c *Controller) Retain(ctx context.Context, label string, move bool) (dir s
 	})
 }
 
-// TakeBack implements pg.Rebuilder.
+// TakeBack implements pg.Controller.
 func (c *Controller) TakeBack(ctx context.Context) error {
 	return c.opLock.run(ctx, "restore retained data", func(ctx context.Context) error {
 		if err := c.besideCloner.takeBack(ctx); err != nil {
@@ -588,7 +607,7 @@ func (c *Controller) TakeBack(ctx context.Context) error {
 	})
 }
 
-// GiveUp implements pg.Rebuilder.
+// GiveUp implements pg.Controller.
 func (c *Controller) GiveUp(ctx context.Context) error {
 	return c.opLock.run(ctx, "discard retained data", func(context.Context) error {
 		if err := c.besideCloner.giveUp(); err != nil {

@@ -369,7 +369,7 @@ func (p *promoter) finishPromotion(next pg.Timeline, kept pg.Position) (pg.Promo
 	return promotion, nil
 }
 
-// SwitchSegment implements pg.SegmentSwitcher.
+// SwitchSegment implements pg.Controller.
 func (c *Controller) SwitchSegment(ctx context.Context) error {
 	ctx, cancel := c.server.whileWorking(ctx, c.cfg.PromoteTimeout, "WAL segment switch")
 	defer cancel()

@@ -11,9 +11,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
 )
 
-var _ pg.RecoveryChecker = (*Controller)(nil)
-
-// RecoveryEnd implements pg.RecoveryChecker.
+// RecoveryEnd implements pg.Controller.
 func (c *Controller) RecoveryEnd(ctx context.Context) (pg.Position, error) {
 	end, err := datadir.CrashRecoveryEnd(ctx, c.cfg.DataDir)
 	if err != nil {
@@ -28,7 +26,7 @@ func (c *Controller) RecoveryEnd(ctx context.Context) (pg.Position, error) {
 // connecting.
 const standbyEndQuery = `SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn() IS NOT NULL, EXISTS (SELECT FROM pg_stat_wal_receiver)`
 
-// StandbyEnd implements pg.RecoveryChecker.
+// StandbyEnd implements pg.Controller.
 func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Position, error) {
 	session, remote, err := c.peers.openReplication(ctx, up)
 	if err != nil {

@@ -14,9 +14,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.BesideRewinder = (*Controller)(nil)
-
-// RewindBeside implements pg.BesideRewinder. It runs pg_rewind on an outline of the data, in which
+// RewindBeside implements pg.Controller. It runs pg_rewind on an outline of the data, in which
 // the relation files are holes, and GiveUp merges the blocks that pg_rewind wrote into the old
 // files. It needs free space for what pg_rewind copies, which includes the source's pg_wal.
 func (c *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {

@@ -9,12 +9,9 @@ import (
 	"syscall"
 
 	"github.com/pghad/pghad/internal/postgres/process"
-	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.Suspender = (*Controller)(nil)
-
-// Suspend implements pg.Suspender by sending SIGSTOP to every process of the server. A process that
+// Suspend implements pg.Controller by sending SIGSTOP to every process of the server. A process that
 // is blocked in the kernel stops before it returns to user code.
 func (c *Controller) Suspend(context.Context) error {
 	if err := c.server.signalAll(syscall.SIGSTOP); err != nil {
@@ -23,7 +20,7 @@ func (c *Controller) Suspend(context.Context) error {
 	return nil
 }
 
-// Resume implements pg.Suspender.
+// Resume implements pg.Controller.
 func (c *Controller) Resume(ctx context.Context) error {
 	err := context.Cause(ctx)
 	if err == nil {

@@ -10,10 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/internal/postgres/client"
-	"github.com/pghad/pghad/pg"
 )
-
-var _ pg.TransactionReporter = (*Controller)(nil)
 
 // Connect opens a superuser session on a database, or on Config.Database if the name is empty. The
 // session ignores the settings of roles and databases, and its commits do not wait for standbys.
@@ -31,7 +28,7 @@ const oldestTransactionQuery = `SELECT (extract(epoch FROM clock_timestamp() - x
  WHERE backend_type = 'client backend' AND application_name <> 'pghad' AND xact_start IS NOT NULL
  ORDER BY xact_start LIMIT 1`
 
-// OldestTransaction implements pg.TransactionReporter.
+// OldestTransaction implements pg.Controller.
 func (c *Controller) OldestTransaction(ctx context.Context) (age time.Duration, open bool, err error) {
 	if c.server.running() == nil {
 		return 0, false, nil

@@ -8,9 +8,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.TransferTester = (*Controller)(nil)
-
-// TestTransfer implements pg.TransferTester. It does not stream WAL, because the server would list
+// TestTransfer implements pg.Controller. It does not stream WAL, because the server would list
 // the connection as a standby. The output of SHOW ALL is large enough to fill even jumbo frames.
 func (c *Controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
 	return c.peers.testTransfer(ctx, up)

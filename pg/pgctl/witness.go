@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -19,18 +20,9 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
-var (
-	_ pg.Controller     = (*Witness)(nil)
-	_ pg.Witness        = (*Witness)(nil)
-	_ pg.StreamChecker  = (*Witness)(nil)
-	_ pg.AccessKeeper   = (*Witness)(nil)
-	_ pg.WALComparer    = (*Witness)(nil)
-	_ pg.Retainer       = (*Witness)(nil)
-	_ pg.Pinger         = (*Witness)(nil)
-	_ pg.TransferTester = (*Witness)(nil)
-)
+var _ pg.Controller = (*Witness)(nil)
 
-// Witness is the controller of a node that stores only WAL; see pg.Witness for its contract. It
+// Witness is the controller of a node that stores only WAL; see pg.FeatureWitness for its contract. It
 // receives and serves WAL in this process, needs no PostgreSQL binaries, and works with every major
 // version. Unlike a PostgreSQL server, it stops when it is closed.
 //
@@ -125,7 +117,12 @@ func (w *Witness) SetReplicationPassword(password string) error {
 // SetMaxWALSize changes WitnessConfig.MaxWALSize.
 func (w *Witness) SetMaxWALSize(size uint64) { w.maxSize.Store(size) }
 
-// KeepWAL implements pg.Witness.
+// Supports implements pg.Controller.
+func (*Witness) Supports(feature pg.Feature) bool {
+	return slices.Contains([]pg.Feature{pg.FeatureWitness, pg.FeatureProbe, pg.FeatureCheckStream, pg.FeatureAccess}, feature)
+}
+
+// KeepWAL implements pg.Controller.
 func (w *Witness) KeepWAL(_ context.Context, from pg.LSN) { w.needed.Store(uint64(from)) }
 
 func (w *Witness) running() *witnessServer {
@@ -145,7 +142,7 @@ func (w *Witness) setServer(server *witnessServer, ended pg.Process) {
 	w.changed = make(chan struct{})
 }
 
-// Status implements pg.Observer.
+// Status implements pg.Controller.
 func (w *Witness) Status(context.Context) (pg.Status, error) {
 	sampled := w.cfg.Clock.Now()
 	if server := w.running(); server != nil && server.store.Scan() != nil {
@@ -168,7 +165,7 @@ func (w *Witness) Status(context.Context) (pg.Status, error) {
 	return status, nil
 }
 
-// WaitChange implements pg.Observer.
+// WaitChange implements pg.Controller.
 func (w *Witness) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	for {
 		w.mu.Lock()
@@ -186,7 +183,7 @@ func (w *Witness) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	}
 }
 
-// OnDisk implements pg.Observer.
+// OnDisk implements pg.Controller.
 func (w *Witness) OnDisk(context.Context) (pg.OnDisk, error) {
 	kept, err := host.Exists(w.path(witnessPrevious))
 	if err != nil {
@@ -217,7 +214,7 @@ func (w *Witness) OnDisk(context.Context) (pg.OnDisk, error) {
 
 func (w *Witness) path(name string) string { return filepath.Join(w.config.Dir, name) }
 
-// StartStandby implements pg.Starter. It returns pg.ErrCorrupt if the end of the WAL is damaged.
+// StartStandby implements pg.Controller. It returns pg.ErrCorrupt if the end of the WAL is damaged.
 func (w *Witness) StartStandby(ctx context.Context, up pg.Upstream) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
@@ -234,7 +231,7 @@ func (w *Witness) StartStandby(ctx context.Context, up pg.Upstream) error {
 	return w.running().follow(up)
 }
 
-// Stop implements pg.Starter. Both modes flush the WAL.
+// Stop implements pg.Controller. Both modes flush the WAL.
 func (w *Witness) Stop(context.Context, pg.StopMode) error {
 	w.mu.Lock()
 	if w.cancelCopy != nil {
@@ -263,7 +260,7 @@ func (w *Witness) stop() error {
 	return err
 }
 
-// Follow implements pg.Follower.
+// Follow implements pg.Controller.
 func (w *Witness) Follow(_ context.Context, up pg.Upstream) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
@@ -273,10 +270,10 @@ func (w *Witness) Follow(_ context.Context, up pg.Upstream) error {
 	return pg.ErrNotRunning
 }
 
-// Fence implements pg.Fencer.
+// Fence implements pg.Controller.
 func (w *Witness) Fence(ctx context.Context) error { return w.StartStandby(ctx, pg.Upstream{}) }
 
-// Position implements pg.Fencer.
+// Position implements pg.Controller.
 func (w *Witness) Position(context.Context) (pg.Position, error) {
 	w.operation.Lock()
 	defer w.operation.Unlock()
@@ -290,7 +287,7 @@ func (w *Witness) Position(context.Context) (pg.Position, error) {
 	return server.store.Snapshot().Position(), nil
 }
 
-// Identify implements pg.Follower.
+// Identify implements pg.Controller.
 func (w *Witness) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
 	remote, err := w.peers.identify(ctx, up)
 	if err != nil {
@@ -299,7 +296,7 @@ func (w *Witness) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, erro
 	return remote, nil
 }
 
-// CheckStream implements pg.StreamChecker.
+// CheckStream implements pg.Controller.
 func (w *Witness) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	if err := w.peers.checkStream(ctx, up, own); err != nil {
 		return err
@@ -310,34 +307,34 @@ func (w *Witness) CheckStream(ctx context.Context, up pg.Upstream, own pg.Positi
 	return nil
 }
 
-// Fingerprint implements pg.WALComparer.
+// Fingerprint implements pg.Controller.
 func (w *Witness) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
 	return w.listings.Fingerprint(walstore.WALDir(w.cfg.DataDir), at)
 }
 
-// CompareWAL implements pg.WALComparer.
+// CompareWAL implements pg.Controller.
 func (w *Witness) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
 	return w.peers.compareWAL(ctx, up, f)
 }
 
-// Ping implements pg.Pinger.
+// Ping implements pg.Controller.
 func (w *Witness) Ping(ctx context.Context, up pg.Upstream) error {
 	return diagnose.Unresponsive(w.peers.tryRoles(ctx, up, false))
 }
 
-// TestTransfer implements pg.TransferTester.
+// TestTransfer implements pg.Controller.
 func (w *Witness) TestTransfer(ctx context.Context, up pg.Upstream) error {
 	return w.peers.testTransfer(ctx, up)
 }
 
-// TryAccess implements pg.AccessKeeper. A witness is never rewound, so it tests only replication.
+// TryAccess implements pg.Controller. A witness is never rewound, so it tests only replication.
 func (w *Witness) TryAccess(ctx context.Context, up pg.Upstream, _ bool) error {
 	return w.peers.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error {
 		return identifySystem(ctx, s, new(pg.Remote))
 	})
 }
 
-// SetSync implements pg.SyncSetter. The setting has no effect, as on any standby.
+// SetSync implements pg.Controller. The setting has no effect, as on any standby.
 func (w *Witness) SetSync(_ context.Context, setting pg.SyncSetting) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -346,7 +343,7 @@ func (w *Witness) SetSync(_ context.Context, setting pg.SyncSetting) error {
 }
 
 // withoutData implements the methods of pg.Controller that need data files.
-type withoutData struct{}
+type withoutData struct{ pg.Unsupported }
 
 var errNoDataFiles = fmt.Errorf("%w: a witness stores only WAL", pg.ErrUnsupported)
 
@@ -358,6 +355,16 @@ func (withoutData) KeepAccess(context.Context) error             { return errNoD
 func (withoutData) OpenGate(context.Context) error               { return errNoDataFiles }
 func (withoutData) CloseGate(context.Context) error              { return errNoDataFiles }
 func (withoutData) EnsureSlots(context.Context, []pg.Slot) error { return errNoDataFiles }
+
+func (withoutData) SwitchSegment(context.Context) error { return errNoDataFiles }
+
+func (withoutData) RecoveryEnd(context.Context) (pg.Position, error) {
+	return pg.Position{}, errNoDataFiles
+}
+
+func (withoutData) StandbyEnd(context.Context, pg.Upstream) (pg.Position, error) {
+	return pg.Position{}, errNoDataFiles
+}
 
 func (withoutData) StartPrimary(context.Context, pg.Warrant, pg.SyncSetting) error {
 	return errNoDataFiles

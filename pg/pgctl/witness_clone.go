@@ -12,12 +12,12 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
-// Clone implements pg.Rebuilder; see pg.Witness. It removes the old WAL first, to make room.
+// Clone implements pg.Controller; see pg.FeatureWitness. It removes the old WAL first, to make room.
 func (w *Witness) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return w.clone(ctx, source, false)
 }
 
-// CloneBeside implements pg.Rebuilder.
+// CloneBeside implements pg.Controller.
 func (w *Witness) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return w.clone(ctx, source, true)
 }
@@ -152,7 +152,7 @@ func (w *Witness) remove(name string) error {
 	return w.cfg.account.RemoveAll(trash)
 }
 
-// TakeBack implements pg.Rebuilder.
+// TakeBack implements pg.Controller.
 func (w *Witness) TakeBack(context.Context) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
@@ -166,17 +166,17 @@ func (w *Witness) TakeBack(context.Context) error {
 	return w.cfg.account.Rename(w.path(witnessPrevious), w.path(witnessActive))
 }
 
-// GiveUp implements pg.Rebuilder.
+// GiveUp implements pg.Controller.
 func (w *Witness) GiveUp(context.Context) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	return w.remove(witnessPrevious)
 }
 
-// CanRetain implements pg.Retainer. Retaining only renames a directory, so it needs no room.
+// CanRetain implements pg.Controller. Retaining only renames a directory, so it needs no room.
 func (w *Witness) CanRetain(context.Context) error { return nil }
 
-// Retain implements pg.Retainer. If move is false, the files are shared by hard links, which is
+// Retain implements pg.Controller. If move is false, the files are shared by hard links, which is
 // safe because a witness never overwrites its WAL.
 func (w *Witness) Retain(_ context.Context, label string, move bool) (string, error) {
 	w.operation.Lock()

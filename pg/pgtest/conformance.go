@@ -157,23 +157,6 @@ func loadRecipes() ([]*recipe, error) {
 	return recipes, nil
 }
 
-// Control is the subset of pg.Controller that the suite uses.
-type Control interface {
-	pg.Starter
-	pg.Yielder
-	pg.Fencer
-	pg.Promoter
-	pg.Follower
-	pg.Rebuilder
-	pg.SyncSetter
-	pg.SlotKeeper
-
-	Status(ctx context.Context) (pg.Status, error)
-	OnDisk(ctx context.Context) (pg.OnDisk, error)
-	SelfCheck(ctx context.Context) error
-	OpenGate(ctx context.Context) error
-}
-
 // Servers provides the hosts for one recipe. All methods are called from a single goroutine. Only
 // the methods of Time may wait for other servers.
 type Servers interface {
@@ -182,7 +165,7 @@ type Servers interface {
 	// the node name as application_name.
 	Prepare(ctx context.Context) error
 	// Control returns a node's controller.
-	Control(node string) Control
+	Control(node string) pg.Controller
 	// Route returns the host and port that the first node uses to connect to the second node.
 	Route(node, to string) pg.Upstream
 

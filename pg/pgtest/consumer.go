@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// KeepConsumers implements pg.ConsumerKeeper. It takes effect at once and lasts until the server
+// KeepConsumers implements pg.Controller. It takes effect at once and lasts until the server
 // exits. Slot synchronization is not modeled.
 func (k *Controller) KeepConsumers(_ context.Context, consumers pg.Consumers) error {
 	return locked(k.c, func() error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,12 +14,7 @@ import (
 // errStopRequested is the error of an operation that Stop interrupted.
 var errStopRequested = errors.New("server is being stopped")
 
-var (
-	_ pg.Controller     = (*Controller)(nil)
-	_ pg.StreamChecker  = (*Controller)(nil)
-	_ pg.Pinger         = (*Controller)(nil)
-	_ pg.TransferTester = (*Controller)(nil)
-)
+var _ pg.Controller = (*Controller)(nil)
 
 // Controller implements pg.Controller for one simulated server, for the lifetime of one agent
 // process.
@@ -26,6 +22,8 @@ var (
 // Each operation is a sequence of named effects, and the Controller calls its Runner before each
 // one. The names of read-only effects start with "look/".
 type Controller struct {
+	pg.Unsupported
+
 	c   *Cluster
 	s   *server
 	run Runner
@@ -263,7 +261,15 @@ func (k *Controller) gateOpen(p *process) bool {
 	return read.GateOpen
 }
 
-// Status implements pg.Observer.
+// Supports implements pg.Controller. The model has no guard; package ha/hatest adds one.
+func (*Controller) Supports(feature pg.Feature) bool {
+	return slices.Contains([]pg.Feature{
+		pg.FeatureNoGuard, pg.FeatureSuspend, pg.FeatureProbe, pg.FeatureStoppedPosition,
+		pg.FeatureCheckStream, pg.FeatureRewindBeside,
+	}, feature)
+}
+
+// Status implements pg.Controller.
 func (k *Controller) Status(ctx context.Context) (pg.Status, error) {
 	sampled := k.now()
 	err := k.run.Effect(ctx, "look/status")
@@ -388,13 +394,13 @@ func conninfo(up pg.Upstream) string {
 	return fmt.Sprintf("host=%s port=%d application_name=%s", up.Host, up.Port, up.Name)
 }
 
-// WaitChange implements pg.Observer.
+// WaitChange implements pg.Controller.
 func (k *Controller) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	err := k.await(ctx, "a start or an end of the server", func() bool { return k.s.generation != seen })
 	return locked(k.c, func() uint64 { return k.s.generation }), err
 }
 
-// OnDisk implements pg.Observer.
+// OnDisk implements pg.Controller.
 func (k *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 	var found pg.OnDisk
 	err := k.effect(ctx, "look/disk", func() error {
@@ -427,7 +433,7 @@ func (d *disk) complete() error {
 	return nil
 }
 
-// SelfCheck implements pg.Observer. If a call returns before its write completes, later calls fail
+// SelfCheck implements pg.Controller. If a call returns before its write completes, later calls fail
 // without starting another write until that write has completed.
 func (k *Controller) SelfCheck(ctx context.Context) error {
 	err := k.session(ctx, "self-check", func(p *process) error {

@@ -8,9 +8,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.WALComparer = (*Controller)(nil)
-
-// Fingerprint implements pg.WALComparer. It takes no simulated time.
+// Fingerprint implements pg.Controller. It takes no simulated time.
 func (k *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
 	r := locked(k.c, func() *Record {
 		if r := k.s.disk.wal.before(at.LSN); r != nil && r.Start >= k.s.disk.wal.from {
@@ -24,7 +22,7 @@ func (k *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerpr
 	return r.fingerprint(), nil
 }
 
-// CompareWAL implements pg.WALComparer.
+// CompareWAL implements pg.Controller.
 func (k *Controller) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
 	err := k.remote(ctx, "look/compare", up, func(p *process) error {
 		w := &p.s.disk.wal

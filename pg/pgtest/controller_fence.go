@@ -91,7 +91,7 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, e
 	}
 }
 
-// Fence implements pg.Fencer.
+// Fence implements pg.Controller.
 func (k *Controller) Fence(ctx context.Context) error {
 	ctx, done, err := k.begin(ctx, "fence")
 	if err != nil {
@@ -202,7 +202,7 @@ func (k *Controller) restart(ctx context.Context, up pg.Upstream) error {
 	return k.startStandby(ctx, up)
 }
 
-// Position implements pg.Fencer.
+// Position implements pg.Controller.
 func (k *Controller) Position(ctx context.Context) (pg.Position, error) {
 	ctx, done, err := k.begin(ctx, "position")
 	if err != nil {

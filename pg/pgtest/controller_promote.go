@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Promote implements pg.Promoter.
+// Promote implements pg.Controller.
 func (k *Controller) Promote(ctx context.Context, warrant pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {
 	if err := k.s.needsData(); err != nil {
 		return pg.Promotion{}, err
@@ -247,7 +247,7 @@ func (k *Controller) promoted(ctx context.Context, next pg.Timeline) (pg.Promoti
 	return promotion, err
 }
 
-// SwitchSegment implements pg.SegmentSwitcher.
+// SwitchSegment implements pg.Controller.
 func (k *Controller) SwitchSegment(ctx context.Context) error {
 	return k.session(ctx, "switch-segment", func(p *process) error {
 		if !p.writable() {

@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Rewind implements pg.Rebuilder.
+// Rewind implements pg.Controller.
 func (k *Controller) Rewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	ctx, done, err := k.begin(ctx, "rewind")
 	if err != nil {
@@ -289,7 +289,7 @@ func (k *Controller) beginBackup(ctx context.Context, source pg.Upstream) (from 
 	return from, start, err
 }
 
-// Clone implements pg.Rebuilder.
+// Clone implements pg.Controller.
 func (k *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	ctx, done, err := k.begin(ctx, "clone")
 	if err != nil {
@@ -383,7 +383,7 @@ func (s *server) swap(data disk, origin string) {
 // errKept is returned by rewinds and clones while CloneBeside has retained data.
 var errKept = errors.New("previous data directory is still retained; restore or discard it first")
 
-// CloneBeside implements pg.Rebuilder.
+// CloneBeside implements pg.Controller.
 func (k *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	ctx, done, err := k.begin(ctx, "clone and retain data")
 	if err != nil {
@@ -450,9 +450,7 @@ func (k *Controller) swapKeeping(ctx context.Context, staged *server) error {
 	})
 }
 
-var _ pg.BesideRewinder = (*Controller)(nil)
-
-// RewindBeside implements pg.BesideRewinder. A failure of the effect "rewind/possible" stands for
+// RewindBeside implements pg.Controller. A failure of the effect "rewind/possible" stands for
 // any reason that makes a rewind impossible.
 func (k *Controller) RewindBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	ctx, done, err := k.begin(ctx, "rewind and retain data")
@@ -506,7 +504,7 @@ func (k *Controller) rewindBeside(ctx context.Context, source pg.Upstream) (end 
 	return end, k.swapKeeping(ctx, staged)
 }
 
-// TakeBack implements pg.Rebuilder.
+// TakeBack implements pg.Controller.
 func (k *Controller) TakeBack(ctx context.Context) error {
 	ctx, done, err := k.begin(ctx, "restore retained data")
 	if err != nil {
@@ -542,7 +540,7 @@ func (k *Controller) takeBack(ctx context.Context) error {
 	})
 }
 
-// GiveUp implements pg.Rebuilder.
+// GiveUp implements pg.Controller.
 func (k *Controller) GiveUp(ctx context.Context) error {
 	ctx, done, err := k.begin(ctx, "discard retained data")
 	if err != nil {

@@ -7,9 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.RecoveryChecker = (*Controller)(nil)
-
-// RecoveryEnd implements pg.RecoveryChecker.
+// RecoveryEnd implements pg.Controller.
 func (k *Controller) RecoveryEnd(ctx context.Context) (end pg.Position, err error) {
 	err = k.effect(ctx, "look/recovery-end", func() error {
 		d := &k.s.disk
@@ -19,7 +17,7 @@ func (k *Controller) RecoveryEnd(ctx context.Context) (end pg.Position, err erro
 	return end, err
 }
 
-// StandbyEnd implements pg.RecoveryChecker.
+// StandbyEnd implements pg.Controller.
 func (k *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (end pg.Position, err error) {
 	err = k.remote(ctx, "look/standby-end/"+up.Host, up, func(p *process) error {
 		switch {

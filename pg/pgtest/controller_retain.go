@@ -8,9 +8,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.Retainer = (*Controller)(nil)
-
-// CanRetain implements pg.Retainer. It takes no simulated time.
+// CanRetain implements pg.Controller. It takes no simulated time.
 func (k *Controller) CanRetain(context.Context) error {
 	if locked(k.c, func() bool { return k.s.disk.room > 0 }) {
 		return pg.ErrDiskFull
@@ -18,7 +16,7 @@ func (k *Controller) CanRetain(context.Context) error {
 	return nil
 }
 
-// Retain implements pg.Retainer. See Cluster.Retains.
+// Retain implements pg.Controller. See Cluster.Retains.
 func (k *Controller) Retain(ctx context.Context, label string, move bool) (string, error) {
 	if err := k.CanRetain(ctx); err != nil {
 		return "", err

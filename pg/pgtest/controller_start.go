@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Init implements pg.Starter.
+// Init implements pg.Controller.
 func (k *Controller) Init(ctx context.Context) error {
 	ctx, done, err := k.begin(ctx, "initialize data directory")
 	if err != nil {
@@ -49,7 +49,7 @@ func (s *server) initdb() {
 	s.disk.control = control{State: stateShutDown, Checkpoint: r.Start, Timeline: 1}
 }
 
-// StartStandby implements pg.Starter.
+// StartStandby implements pg.Controller.
 func (k *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	ctx, done, err := k.begin(ctx, "start as a standby")
 	if err != nil {
@@ -89,7 +89,7 @@ func (k *Controller) startStandby(ctx context.Context, up pg.Upstream) error {
 	return k.start(ctx, edit, nil)
 }
 
-// StartPrimary implements pg.Starter.
+// StartPrimary implements pg.Controller.
 func (k *Controller) StartPrimary(ctx context.Context, warrant pg.Warrant, setting pg.SyncSetting) error {
 	if err := k.s.needsData(); err != nil {
 		return err
@@ -226,7 +226,7 @@ func (k *Controller) awaitReady(ctx context.Context, warrant pg.Warrant) error {
 	return nil
 }
 
-// Stop implements pg.Starter. It cancels any running operation, including another Stop.
+// Stop implements pg.Controller. It cancels any running operation, including another Stop.
 func (k *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 	if mode != pg.StopFast && mode != pg.StopImmediate {
 		return fmt.Errorf("stop %s: invalid shutdown mode %q; use %s or %s", k.s.Name, mode, pg.StopFast, pg.StopImmediate)

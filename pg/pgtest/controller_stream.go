@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// CheckStream implements pg.StreamChecker.
+// CheckStream implements pg.Controller.
 func (k *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	err := k.remote(ctx, "look/stream", up, func(p *process) error {
 		d, mine := &p.s.disk, &k.s.disk

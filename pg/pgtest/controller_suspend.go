@@ -2,16 +2,12 @@ package pgtest
 
 import (
 	"context"
-
-	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.Suspender = (*Controller)(nil)
-
-// Suspend implements pg.Suspender.
+// Suspend implements pg.Controller.
 func (k *Controller) Suspend(ctx context.Context) error { return k.setSuspended(ctx, "suspend", true) }
 
-// Resume implements pg.Suspender.
+// Resume implements pg.Controller.
 func (k *Controller) Resume(ctx context.Context) error { return k.setSuspended(ctx, "resume", false) }
 
 func (k *Controller) setSuspended(ctx context.Context, name string, suspended bool) error {

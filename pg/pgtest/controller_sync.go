@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Follow implements pg.Follower.
+// Follow implements pg.Controller.
 func (k *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 	ctx, done, err := k.begin(ctx, "follow")
 	if err != nil {
@@ -28,7 +28,7 @@ func (k *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 	return nil
 }
 
-// Identify implements pg.Follower.
+// Identify implements pg.Controller.
 func (k *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
 	var remote pg.Remote
 	err := k.remote(ctx, "look/identify", up, func(p *process) error {
@@ -49,7 +49,7 @@ func (k *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 	return remote, nil
 }
 
-// Ping implements pg.Pinger.
+// Ping implements pg.Controller.
 func (k *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 	if err := k.remote(ctx, "look/ping", up, func(*process) error { return nil }); !errors.Is(err, errLoginFails) {
 		return err
@@ -57,7 +57,7 @@ func (k *Controller) Ping(ctx context.Context, up pg.Upstream) error {
 	return nil // a refusal is a response
 }
 
-// TestTransfer implements pg.TransferTester.
+// TestTransfer implements pg.Controller.
 func (k *Controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
 	return k.remote(ctx, "look/transfer", up, func(p *process) error {
 		if t := p.current(); t > 1 && !p.s.disk.hasHistory(t) {
@@ -106,7 +106,7 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 	})
 }
 
-// SetSync implements pg.SyncSetter.
+// SetSync implements pg.Controller.
 func (k *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error {
 	ctx, done, err := k.begin(ctx, "set synchronous_standby_names")
 	if err != nil {
@@ -120,7 +120,7 @@ func (k *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error 
 	return nil
 }
 
-// SyncView implements pg.SyncSetter.
+// SyncView implements pg.Controller.
 func (k *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
 	view, settingsApplied, err := k.syncView(ctx)
 	if err == nil && !settingsApplied {
@@ -149,7 +149,7 @@ func (k *Controller) syncView(ctx context.Context) (view pg.SyncView, settingsAp
 	return view, settingsApplied, err
 }
 
-// DropSenders implements pg.Promoter.
+// DropSenders implements pg.Controller.
 func (k *Controller) DropSenders(ctx context.Context) error {
 	var ended []*sender
 	var by *process
@@ -174,7 +174,7 @@ func (k *Controller) DropSenders(ctx context.Context) error {
 	return nil
 }
 
-// Checkpoint implements pg.SyncSetter.
+// Checkpoint implements pg.Controller.
 func (k *Controller) Checkpoint(ctx context.Context) error {
 	var request uint64
 	var by *process
@@ -195,7 +195,7 @@ func (k *Controller) Checkpoint(ctx context.Context) error {
 	return nil
 }
 
-// EnsureSlots implements pg.SlotKeeper.
+// EnsureSlots implements pg.Controller.
 func (k *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	if len(slots) == 0 {
 		return nil
@@ -241,12 +241,12 @@ func (p *process) ensureSlot(wanted pg.Slot) {
 	}
 }
 
-// CloseGate implements pg.Gatekeeper.
+// CloseGate implements pg.Controller.
 func (k *Controller) CloseGate(ctx context.Context) error {
 	return k.setAccess(ctx, "close", func(ctx context.Context) error { return k.closeGate(ctx, "gate") })
 }
 
-// OpenGate implements pg.Gatekeeper.
+// OpenGate implements pg.Controller.
 func (k *Controller) OpenGate(ctx context.Context) error {
 	return k.setAccess(ctx, "open", func(ctx context.Context) error {
 		if locked(k.c, k.s.sessionless) {

@@ -9,7 +9,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Yield implements pg.Yielder.
+// Yield implements pg.Controller.
 func (k *Controller) Yield(ctx context.Context, to string) (pg.Position, error) {
 	ctx, done, err := k.begin(ctx, "yield")
 	if err != nil {

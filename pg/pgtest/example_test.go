@@ -57,19 +57,19 @@ type ownServers struct {
 	calls map[string]int
 }
 
-func (s ownServers) Control(node string) pgtest.Control {
+func (s ownServers) Control(node string) pg.Controller {
 	return ownController{s.Servers.Control(node), s.calls}
 }
 
 // ownController stands in for your controller. This one only counts calls.
 type ownController struct {
-	pgtest.Control
+	pg.Controller
 	calls map[string]int
 }
 
 func (c ownController) Fence(ctx context.Context) error {
 	c.calls["fence"]++
-	return c.Control.Fence(ctx)
+	return c.Controller.Fence(ctx)
 }
 
 // TestCustomControllerConformance shows how to run the recipes against a custom controller, in this

@@ -511,7 +511,7 @@ func (m *modelServers) Prepare(ctx context.Context) error {
 }
 
 // Control implements Servers.
-func (m *modelServers) Control(node string) Control { return m.controls[node] }
+func (m *modelServers) Control(node string) pg.Controller { return m.controls[node] }
 
 // Route implements Servers.
 func (m *modelServers) Route(_, to string) pg.Upstream { return pg.Upstream{Host: to, Port: 5432} }

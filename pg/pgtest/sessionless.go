@@ -12,8 +12,6 @@ import (
 
 // This file models a standby that accepts no session; see pg.Status.NoSessions.
 
-var _ pg.FileReader = (*Controller)(nil)
-
 // cannotConnectError is the response of such a standby to another server.
 type cannotConnectError struct{}
 
@@ -116,7 +114,7 @@ func (k *Controller) needsRestartFor(up pg.Upstream) bool {
 	return k.s.sessionless() && (k.launched != k.s.proc || slices.ContainsFunc(k.upstreams, other))
 }
 
-// StoppedPosition implements pg.FileReader.
+// StoppedPosition implements pg.Controller.
 func (k *Controller) StoppedPosition(ctx context.Context) (position pg.Position, along pg.Lineage, err error) {
 	if err := k.s.needsData(); err != nil {
 		return position, along, err

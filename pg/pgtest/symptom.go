@@ -57,12 +57,10 @@ func (p *process) sessionFailure() pg.SessionFailure {
 	return pg.SessionFailure{}
 }
 
-var _ pg.SessionChecker = (*Controller)(nil)
-
-// CheckSessions implements pg.SessionChecker. The model always knows the result.
+// CheckSessions implements pg.Controller. The model always knows the result.
 func (*Controller) CheckSessions() {}
 
-// SessionFailure implements pg.SessionChecker.
+// SessionFailure implements pg.Controller.
 func (k *Controller) SessionFailure() pg.SessionFailure {
 	return locked(k.c, func() pg.SessionFailure { return k.s.status(nil).SessionFailure })
 }

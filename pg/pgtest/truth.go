@@ -28,7 +28,7 @@ type Server struct {
 	Data      bool   // the data directory is complete
 	Unclean   bool   // the data comes from a primary that has not shut down cleanly
 	Corrupt   bool   // the data is damaged, so the server cannot start
-	Kept      bool   // a previous data directory is retained; see pg.Rebuilder.CloneBeside
+	Kept      bool   // a previous data directory is retained; see pg.Controller.CloneBeside
 
 	Receiver  string // node that the walreceiver streams from, or ""
 	Receiving bool   // a walreceiver exists, even if it is still connecting

@@ -76,11 +76,11 @@ func controlVerbs() []verb {
 			return err
 		}},
 		{form: "rewind NODE from NODE beside", do: func(ctx context.Context, p *player, a []string) error {
-			rewinder, can := p.control(a[0]).(pg.BesideRewinder)
-			if p.unsupported = !can; !can {
+			p.unsupported = !p.control(a[0]).Supports(pg.FeatureRewindBeside)
+			if p.unsupported {
 				return errors.ErrUnsupported
 			}
-			_, err := rewinder.RewindBeside(ctx, p.servers.Route(a[0], a[1]))
+			_, err := p.control(a[0]).RewindBeside(ctx, p.servers.Route(a[0], a[1]))
 			return err
 		}},
 		{form: "clone NODE from NODE", do: func(ctx context.Context, p *player, a []string) error {
@@ -98,7 +98,7 @@ func controlVerbs() []verb {
 	}
 }
 
-func (p *player) control(node string) Control { return p.servers.Control(node) }
+func (p *player) control(node string) pg.Controller { return p.servers.Control(node) }
 
 func (p *player) upstream(node, of, name, slot string) pg.Upstream {
 	up := p.servers.Route(node, of)

@@ -7,13 +7,16 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-var _ pg.Witness = WitnessController{}
-
 // WitnessController controls a node whose Node.Witness is set. Its server is modeled as a standby
 // that reports no replay position, removes WAL only as KeepWAL allows, and cannot be promoted.
 type WitnessController struct{ *Controller }
 
-// KeepWAL implements pg.Witness. Unlike a real witness, it keeps no margin: it immediately removes
+// Supports implements pg.Controller.
+func (w WitnessController) Supports(feature pg.Feature) bool {
+	return feature == pg.FeatureWitness || w.Controller.Supports(feature)
+}
+
+// KeepWAL implements pg.Controller. Unlike a real witness, it keeps no margin: it immediately removes
 // everything before the last record that ends at or before the position.
 func (w WitnessController) KeepWAL(_ context.Context, from pg.LSN) {
 	locked(w.c, func() bool {

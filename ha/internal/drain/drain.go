@@ -16,7 +16,6 @@ import (
 
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
-	"github.com/pghad/pghad/pg"
 )
 
 const (
@@ -32,11 +31,14 @@ const (
 	grace = time.Second
 )
 
+// Server is the part of a pg.Controller that a drain needs.
+type Server interface {
+	OldestTransaction(ctx context.Context) (age time.Duration, open bool, err error)
+}
+
 // Config holds the dependencies of a drain.
 type Config struct {
-	// Postgres is the server's controller. Unless it implements pg.TransactionReporter, a drain
-	// consists of the notice only.
-	Postgres any
+	Postgres Server
 	// Timeout is the time that each transaction has to finish. Zero selects DefaultTimeout, and a
 	// negative value disables the drain. The whole drain is limited to Timing.ElectionTimeout.
 	Timeout time.Duration
@@ -95,13 +97,9 @@ func (d *Drain) Step(ctx context.Context, cfg Config) (done bool) {
 // transactionsFinished reports whether no transaction is left to wait for. If the query fails, the
 // drain continues until its timeout.
 func (d *Drain) transactionsFinished(ctx context.Context, cfg Config, now time.Time) bool {
-	reporter, ok := pg.As[pg.TransactionReporter](cfg.Postgres)
-	if !ok {
-		return true
-	}
 	ctx, cancel := timectx.With(ctx, cfg.Clock, min(cfg.Timing.Request, d.deadline.Sub(now)), "checking for open transactions")
 	defer cancel()
-	age, open, err := reporter.OldestTransaction(ctx)
+	age, open, err := cfg.Postgres.OldestTransaction(ctx)
 	if err != nil {
 		cfg.Logger.DebugContext(ctx, "could not check for open transactions", "error", err)
 		return false

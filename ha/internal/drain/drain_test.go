@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/drain"
 	"github.com/pghad/pghad/internal/timing"
+	"github.com/pghad/pghad/pg"
 )
 
 // server reports its oldest transaction as a function of the time since the notice.
@@ -60,6 +61,7 @@ func TestDuration(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				cfg := drain.Config{Timeout: c.timeout, Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)}
+				cfg.Postgres = pg.Unsupported{}
 				if c.oldest != nil {
 					cfg.Postgres = server{time.Now(), c.oldest}
 				}

@@ -98,7 +98,7 @@ type Routine struct {
 // Maintain returns the routine work that is due.
 func Maintain(v Following) Routine {
 	r := Routine{Connected: v.Server.StreamsFrom(v.Current.Upstream), Eligible: v.Eligible()}
-	// The received WAL may end in a partial record; see pg.Fencer. If that is the first record of a
+	// The received WAL may end in a partial record; see pg.Controller.Position. If that is the first record of a
 	// timeline, the node's position is still on the previous one.
 	held := v.Server.Held()
 	held.LSN = min(held.LSN, v.Server.Replayed)

@@ -23,7 +23,7 @@ const (
 	maxWeakCommits = 10
 )
 
-// Evidence schedules the checks of a pg.FitnessChecker, and derives stored.Member.Fitness from their
+// Evidence schedules pg.Controller.CheckFitness, and derives stored.Member.Fitness from their
 // results. A failure counts only if two consecutive checks find it. That ignores a slow login, and gives
 // the other nodes time to test the same database.
 type Evidence struct {

@@ -27,9 +27,15 @@ const trialInterval = 12
 // depends on those connections.
 const replicaTrialInterval = 3
 
+// AccessKeeper is the part of a pg.Controller that Access needs.
+type AccessKeeper interface {
+	KeepAccess(ctx context.Context) error
+	TryAccess(ctx context.Context, up pg.Upstream, rewind bool) error
+}
+
 // Access checks the connections between servers that a failover would need.
 type Access struct {
-	Keeper pg.AccessKeeper // nil disables the checks
+	Keeper AccessKeeper // nil disables the checks
 
 	Timing timing.Timing
 	Clock  clock.Clock

@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// fakeAccess is a pg.AccessKeeper whose connections can be made to fail.
+// fakeAccess is an AccessKeeper whose connections can be made to fail.
 type fakeAccess struct {
 	mu     sync.Mutex
 	broken map[string]bool // by host; "" is the local replication role
@@ -64,7 +64,7 @@ func (k *fakeAccess) count() int {
 	return k.tries
 }
 
-func accessOf(keeper pg.AccessKeeper, log *bytes.Buffer) *Access {
+func accessOf(keeper AccessKeeper, log *bytes.Buffer) *Access {
 	return &Access{Keeper: keeper, Timing: timing.Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(log, nil))}
 }
 

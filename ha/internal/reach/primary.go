@@ -14,6 +14,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
+// Pinger is the part of a pg.Controller that Primary needs.
+type Pinger interface {
+	Ping(ctx context.Context, up pg.Upstream) error
+}
+
 // Primary is a replica's failure detector for the primary. It does not use the store.
 //
 // When the primary's heartbeats are late, or replication appears to have stalled, the detector
@@ -21,7 +26,7 @@ import (
 // replicas. If they are unreachable too, it draws no conclusion, because the fault may be in this
 // node's own link or in the whole network.
 type Primary struct {
-	Pinger   pg.Pinger            // nil disables the detector
+	Pinger   Pinger               // nil disables the detector
 	Bound    func() time.Duration // remaining time of this node's promise not to vote
 	OnChange func()               // called when the result of Suspicion has changed
 	// Promised is a channel that wakes the detector after each heartbeat. The process is awake then

@@ -17,6 +17,11 @@ import (
 // Timing.Observe. The primary's self-check writes WAL once per interval.
 const starvedAfter = 3
 
+// TransferTester is the part of a pg.Controller that Transfer needs.
+type TransferTester interface {
+	TestTransfer(ctx context.Context, up pg.Upstream) error
+}
+
 // Transfer detects a primary whose server responds but cannot deliver WAL, for example because
 // large packets are lost. It does not depend on reports from the primary, which the same fault may
 // keep from reaching the store.
@@ -24,9 +29,9 @@ const starvedAfter = 3
 // A replica that receives no WAL may be at fault itself. Transfer therefore applies the same test to
 // the primary and to the other replicas, and reports which of them pass.
 type Transfer struct {
-	Tester    pg.TransferTester // nil disables the detector
-	OnChange  func()            // called when the result of Suspicion has changed
-	Starved   chan struct{}     // wakes Watch; must have a capacity of one
+	Tester    TransferTester // nil disables the detector
+	OnChange  func()         // called when the result of Suspicion has changed
+	Starved   chan struct{}  // wakes Watch; must have a capacity of one
 	Timing    timing.Timing
 	Clock     clock.Clock
 	AwaitTurn func(what string) // see Primary.AwaitTurn

@@ -22,7 +22,7 @@ type bootstrapController struct {
 	cfg *config.Config
 }
 
-// Init implements ha.Starter.
+// Init implements pg.Controller.
 func (f bootstrapController) Init(ctx context.Context) error {
 	switch f.cfg.BootstrapFrom {
 	case config.FromBackup:

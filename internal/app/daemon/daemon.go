@@ -227,10 +227,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	server, hasData := controller.(bootstrapController)
 	cfg := start.Config
 	defer func() { err = errors.Join(err, controller.Close()) }()
-	wrapped, err := opts.Extensions.wrap(controller)
-	if err != nil {
-		return err
-	}
+	wrapped := opts.Extensions.wrap(controller)
 	defer writePIDFile(ctx, cfg.AgentPIDFile(), logger)()
 	if err := linkLog(cfg); err != nil {
 		return err

@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -26,20 +25,12 @@ type Extensions struct {
 	WrapPostgres func(pg.Controller) pg.Controller
 }
 
-// ErrOpaqueWrapper indicates that the result of Extensions.WrapPostgres hides the node's
-// controller, and with it the optional interfaces that protect commits.
-var ErrOpaqueWrapper = errors.New("invalid WrapPostgres: the result does not unwrap to the argument; embed pg.Wrapper instead of pg.Controller")
-
 // wrap returns the controller for the node.
-func (e Extensions) wrap(controller nodeController) (pg.Controller, error) {
+func (e Extensions) wrap(controller pg.Controller) pg.Controller {
 	if e.WrapPostgres == nil {
-		return controller, nil
+		return controller
 	}
-	wrapped := e.WrapPostgres(controller)
-	if _, found := pg.As[nodeController](wrapped); !found {
-		return nil, ErrOpaqueWrapper
-	}
-	return wrapped, nil
+	return e.WrapPostgres(controller)
 }
 
 // openStore returns the store that the embedding program supplied, or else opens the configured

@@ -42,7 +42,7 @@
 // The clone is usable only in the term in which it was made. If that term ends before the clone has
 // passed its minimum recovery point, the old data is restored and the lineages are compared again.
 //
-// A controller that implements pg.BesideRewinder can rewind in place of such a clone. The same
+// A controller with pg.FeatureRewindBeside can rewind in place of such a clone. The same
 // argument applies, but the node switches its vote before the server starts, because the rewound
 // data already has all WAL up to its minimum recovery point.
 package rejoin

@@ -108,7 +108,7 @@ func (d *Directory) CanRetain(ctx context.Context) error {
 
 var labelPattern = regexp.MustCompile(`^[A-Za-z0-9-]+$`)
 
-// Retain implements pg.Retainer. The caller must have stopped the server and called Repair.
+// Retain implements pg.Controller.Retain. The caller must have stopped the server and called Repair.
 func (d *Directory) Retain(ctx context.Context, label string, move bool) (string, error) {
 	if !labelPattern.MatchString(label) {
 		return "", fmt.Errorf("invalid label %q: must consist of letters, digits and hyphens", label)

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/pg"
 )
 
 // occupySlot takes over a standby's replication slot until the returned function is called, so that
@@ -60,7 +61,7 @@ func TestRestartsOneAtATime(t *testing.T) {
 	down, stopping, resume := 0, make(chan string, 2), make(chan struct{})
 	for _, name := range []string{"b", "c"} {
 		c.configure[name] = func(cfg *ha.NodeConfig) {
-			cfg.Postgres = struct{ ha.PostgresController }{cfg.Postgres} // hide the optional interface that diagnoses the cause
+			cfg.Postgres = withoutStreamCheck{cfg.Postgres}
 			// The node is held after the stop, because the stop itself has a timeout.
 			cfg.Effects = ha.Effects{After: func(effect string) {
 				mu.Lock()
@@ -103,4 +104,11 @@ func TestRestartsOneAtATime(t *testing.T) {
 	mu.Lock()
 	defer mu.Unlock()
 	require.Equal(t, []string{first + " as number 1", other + " as number 1"}, stopped)
+}
+
+// withoutStreamCheck is a controller that cannot diagnose why a standby does not stream.
+type withoutStreamCheck struct{ pg.Controller }
+
+func (c withoutStreamCheck) Supports(feature pg.Feature) bool {
+	return feature != pg.FeatureCheckStream && c.Controller.Supports(feature)
 }

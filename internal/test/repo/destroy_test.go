@@ -17,8 +17,8 @@ import (
 
 // destructive lists the functions and methods that can delete, overwrite or move a data directory.
 var destructive = []string{
-	"Rewind", "Clone", "CloneBeside", "GiveUp", "TakeBack", // pg.Rebuilder
-	"RewindBeside",                                                                                                     // pg.BesideRewinder
+	"Rewind", "Clone", "CloneBeside", "GiveUp", "TakeBack", // pg.Controller
+	"RewindBeside",                                                                                                     // pg.Controller
 	"SetAside", "SetAsidePrimary", "Shelve", "Undo", "Delete", "MarkShared", "DeleteUnused", "DeleteTablespaceVersion", // former.Keeper
 	"RemoveAll", "Rename", "RemoveContent", "MoveContent", // os and host.User
 }
@@ -50,7 +50,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"internal/postgres/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
 	"internal/postgres/major":      {"RemoveAll:5", "the scratch, log, seed and target directories of an upgrade"},
 	"internal/postgres/walarchive": {"RemoveAll:1", "the scratch directory of one request"},
-	"pg/pgctl/internal/walstore":   {"Rename:3", "the segments of a witness that pg.Witness.KeepWAL has released"},
+	"pg/pgctl/internal/walstore":   {"Rename:3", "the segments of a witness that pg.Controller.KeepWAL has released"},
 }
 
 // TestDestructiveCallsAreChecked fails when code can destroy data without asking package safeguard.

@@ -119,7 +119,7 @@ var releasedReferences = map[string][]string{
 		"Lost majority", "full-disk", "hung-agent", "no-primary", "node-problems", "pgbouncer",
 		"recent-failover", "repeated-restarts", "two-primaries", "api_unreachable", "app_password",
 		"archive", "archive_gap", "at_risk", "candidates", "certificate", "collation", "config_differs",
-		"config_rejected", "consumers_stalled", "controller_incomplete", "discarded_data", "disk_space",
+		"config_rejected", "consumers_stalled", "discarded_data", "disk_space",
 		"duplicate_node", "logical_slot", "logical_slots_lost", "maintenance", "no_sessions", "no_writes",
 		"node_down", "other", "prepared_transaction", "preserved", "reclone_failed", "replay_lag",
 		"replication_access", "slot_inactive", "slot_lost", "slots_exhausted", "slow_failover", "standbys",

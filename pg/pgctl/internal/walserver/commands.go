@@ -71,11 +71,11 @@ func (c *session) execute(command string) error {
 		c.row("filename", wal.HistoryName(timeline), "content", string(text))
 	case command == "SHOW "+Receiving:
 		c.row(Receiving, map[bool]string{true: "on", false: "off"}[c.Receives()])
-	case command == "SHOW wal_segment_size": // for pg.WALComparer
+	case command == "SHOW wal_segment_size": // for pg.Controller.CompareWAL
 		c.row(argument, strconv.FormatUint(now.Files.Geometry.Segment>>20, 10)+"MB")
 	case command == "SHOW wal_block_size":
 		c.row(argument, strconv.FormatUint(now.Files.Geometry.Page, 10))
-	case command == "SHOW ALL": // pg.TransferTester needs a result that fills several packets
+	case command == "SHOW ALL": // pg.Controller.TestTransfer needs a result that fills several packets
 		c.row("name", "pghad.padding", "setting", strings.Repeat(" ", 32<<10))
 	default:
 		return &protocolError{client.FeatureNotSupported, fmt.Sprintf("a pghad witness does not support the command %.40q", command)}
