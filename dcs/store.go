@@ -93,7 +93,7 @@ type Store interface {
 	// skipped, but a key never goes backward, and the latest state is eventually delivered if the
 	// connection lasts. A new update replaces an unread one, so a slow reader does not delay
 	// others. The reader owns the delivered state. The same state may be delivered again with a
-	// later Update.AsOf.
+	// later Update.AsOf. A store may limit the rate of updates that contain many keys.
 	//
 	// The channel is closed only when ctx is done or the store is closed. A malformed prefix
 	// results in a single Update with ErrInvalid.
@@ -120,21 +120,6 @@ type Store interface {
 	// ErrClosed. Sessions are left to expire, as if the process had died. Close is idempotent and
 	// returns in bounded time even if no server is reachable.
 	Close() error
-}
-
-// HealthReporter is an optional interface for a Store that can report server problems before they
-// affect clients.
-type HealthReporter interface {
-	// Health queries the servers once. The user must have read permission on prefix, which need not
-	// contain any keys. Checks that the user is not permitted to run, or that older servers do not
-	// support, are skipped. An error means that no server could be queried.
-	Health(ctx context.Context, prefix string) ([]Warning, error)
-}
-
-// Warning describes a problem that needs an operator's attention.
-type Warning struct {
-	Code string // stable identifier of the problem
-	Text string // one sentence stating the problem, its consequence and the remedy
 }
 
 // Session keeps keys alive. Its keys are deleted when it is closed, or when its TTL elapses without

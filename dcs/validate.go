@@ -7,12 +7,12 @@ import (
 	"unicode/utf8"
 )
 
-// MaxKeyLen is the maximum key length in bytes. Every implementation supports it.
-const MaxKeyLen = 1024
+// maxKeyLen is the maximum key length in bytes. Every implementation supports it.
+const maxKeyLen = 1024
 
 // ValidateKey returns an error wrapping ErrInvalid unless every supported store can represent key.
 // A valid key starts with a slash, has no empty, "." or ".." segments, and consists of at most
-// MaxKeyLen bytes of printable UTF-8.
+// 1024 bytes of printable UTF-8.
 func ValidateKey(key string) error {
 	if err := validatePath("key", key); err != nil {
 		return err
@@ -48,8 +48,8 @@ func validatePath(kind, path string) error {
 	switch {
 	case !strings.HasPrefix(path, "/"):
 		return fmt.Errorf("%s %q does not start with a slash: %w", kind, path, ErrInvalid)
-	case len(path) > MaxKeyLen:
-		return fmt.Errorf("%s of %d bytes is longer than %d bytes: %w", kind, len(path), MaxKeyLen, ErrInvalid)
+	case len(path) > maxKeyLen:
+		return fmt.Errorf("%s of %d bytes is longer than %d bytes: %w", kind, len(path), maxKeyLen, ErrInvalid)
 	case !utf8.ValidString(path):
 		return fmt.Errorf("%s %q is not valid UTF-8: %w", kind, path, ErrInvalid)
 	}

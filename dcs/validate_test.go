@@ -11,12 +11,12 @@ import (
 
 func TestValidateKey(t *testing.T) {
 	t.Parallel()
-	long := "/" + strings.Repeat("k", dcs.MaxKeyLen)
+	long := "/" + strings.Repeat("k", 1024)
 	for _, tc := range []struct{ key, want string }{
 		{"/service/a/leader", ""},
 		{"/служба/a", ""},
 		{"/a b", ""},
-		{long[:dcs.MaxKeyLen], ""},
+		{long[:1024], ""},
 		{"", "does not start with a slash"},
 		{"a", "does not start with a slash"},
 		{"/", "ends with a slash"},

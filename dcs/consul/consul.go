@@ -57,14 +57,22 @@ const (
 	waitSlack = 10 * time.Second
 )
 
-// Store implements dcs.Store on Consul.
-type Store struct {
+// keyStore implements dcs.Store on Consul.
+type keyStore struct {
 	*object.Store
 	key *key
 }
 
-// Open returns a Store. It does not contact Consul.
-func Open(cfg Config) (*Store, error) {
+// Open returns a store. It does not contact Consul.
+func Open(cfg Config) (dcs.Store, error) {
+	store, err := open(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return store, nil
+}
+
+func open(cfg Config) (*keyStore, error) {
 	if len(cfg.Endpoints) == 0 {
 		cfg.Endpoints = []string{"http://127.0.0.1:8500"}
 	}
@@ -93,11 +101,11 @@ func Open(cfg Config) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Store{store, k}, nil
+	return &keyStore{store, k}, nil
 }
 
 // Close implements dcs.Store.
-func (s *Store) Close() error {
+func (s *keyStore) Close() error {
 	defer s.key.client.Close()
 	return s.Store.Close()
 }

@@ -24,7 +24,7 @@ type Service struct {
 // Register registers a service with the Consul agent in cfg, replacing any service with the same
 // ID.
 func Register(ctx context.Context, cfg Config, service Service) error {
-	store, err := Open(cfg)
+	store, err := open(cfg)
 	if err != nil {
 		return err
 	}

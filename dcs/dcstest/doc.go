@@ -27,12 +27,5 @@
 // each of these faults, and checks that there are never two holders at the same instant of real
 // time.
 //
-// # Tools
-//
-// The suite's building blocks are also useful for testing programs that use a store:
-//   - Faulty wraps a store so that calls fail, hang, arrive late or twice, or lose their reply.
-//   - Link is a connection that can be cut and healed.
-//   - Terms detects two holders of a lock at the same instant.
-//   - Memory is an in-process backend that supports most faults and runs in a testing/synctest
-//     bubble.
+// A backend without a network can inject faults by wrapping each client with [Faulty] and a [Link].
 package dcstest

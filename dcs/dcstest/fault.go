@@ -8,23 +8,23 @@ import (
 	"github.com/pghad/pghad/internal/outcome"
 )
 
-// Kind is the type of a call to a Faulty store.
-type Kind string
+// callKind is the type of a call to a Faulty store.
+type callKind string
 
 const (
-	KindGet          Kind = "get"
-	KindList         Kind = "list"
-	KindCommit       Kind = "commit"
-	KindNewSession   Kind = "new session"
-	KindRenew        Kind = "renew"
-	KindCloseSession Kind = "close session"
-	KindWatch        Kind = "watch"  // a watch is opened
-	KindUpdate       Kind = "update" // a watch delivers an update
+	kindGet          callKind = "get"
+	kindList         callKind = "list"
+	kindCommit       callKind = "commit"
+	kindNewSession   callKind = "new session"
+	kindRenew        callKind = "renew"
+	kindCloseSession callKind = "close session"
+	kindWatch        callKind = "watch"  // a watch is opened
+	kindUpdate       callKind = "update" // a watch delivers an update
 )
 
-// Call describes a call to an Injector.
-type Call struct {
-	Kind Kind
+// storeCall describes a call to an injector.
+type storeCall struct {
+	Kind callKind
 	// Key is the key of a get, the prefix of a list, watch or update, or a summary of the keys of a
 	// commit.
 	Key     string
@@ -34,35 +34,20 @@ type Call struct {
 }
 
 // Writes reports whether the call can modify the store, and can therefore have an unknown outcome.
-func (c Call) Writes() bool {
+func (c storeCall) Writes() bool {
 	switch c.Kind {
-	case KindCommit, KindNewSession, KindRenew, KindCloseSession:
+	case kindCommit, kindNewSession, kindRenew, kindCloseSession:
 		return true
 	default:
 		return false
 	}
 }
 
-// Takes reports whether the call is a commit that writes key.
-func (c Call) Takes(key string) bool { return c.operates(key, false) }
-
-// Deletes reports whether the call is a commit that deletes key.
-func (c Call) Deletes(key string) bool { return c.operates(key, true) }
-
-func (c Call) operates(key string, deletes bool) bool {
-	for _, op := range c.Txn.Then {
-		if op.Key == key && op.Delete == deletes {
-			return true
-		}
-	}
-	return false
-}
-
-func (c Call) object() string {
+func (c storeCall) object() string {
 	switch c.Kind {
-	case KindCommit:
+	case kindCommit:
 		return outcome.Keys(c.Txn)
-	case KindRenew, KindCloseSession:
+	case kindRenew, kindCloseSession:
 		return string(c.Session)
 	default:
 		return c.Key
@@ -70,14 +55,14 @@ func (c Call) object() string {
 }
 
 // String describes the call, for example "commit of /a/leader".
-func (c Call) String() string {
+func (c storeCall) String() string {
 	if object := c.object(); object != "" {
 		return fmt.Sprintf("%s of %s", c.Kind, object)
 	}
 	return string(c.Kind)
 }
 
-// Fault describes what happens to one call. The zero value injects nothing. Faults take effect in
+// callFault describes what happens to one call. The zero value injects nothing. Faults take effect in
 // the order of the fields.
 //
 // Once sent, a request arrives even if its caller has stopped waiting, unless the store is closed.
@@ -86,7 +71,7 @@ func (c Call) String() string {
 //
 // For a watch update, Hold and Delay postpone it, and newer states follow soon after. Lose and
 // Swallow drop it. Fail and Answer replace it with an Update that carries the error.
-type Fault struct {
+type callFault struct {
 	// Fail is returned to the caller immediately, and nothing is sent. For a write it should wrap
 	// dcs.ErrUnavailable.
 	Fail error
@@ -113,49 +98,13 @@ type Fault struct {
 	ReplyDelay time.Duration
 }
 
-func (f Fault) none() bool {
+func (f callFault) none() bool {
 	return f.Fail == nil && !f.Lose && f.Hold == nil && f.Delay <= 0 && !f.Twice &&
 		f.Done == nil && f.Answer == nil && !f.Swallow && f.ReplyDelay <= 0
 }
 
-// Injector chooses the fault for each call to a Faulty store. It is called for one call at a time,
+// injector chooses the fault for each call to a Faulty store. It is called for one call at a time,
 // in call order, and must not block or call the store.
-type Injector interface {
-	Inject(c Call) Fault
-}
-
-// InjectorFunc adapts a function to the Injector interface.
-type InjectorFunc func(Call) Fault
-
-// Inject calls f.
-func (f InjectorFunc) Inject(c Call) Fault { return f(c) }
-
-// Always returns an Injector that applies f to every call.
-func Always(f Fault) Injector { return InjectorFunc(func(Call) Fault { return f }) }
-
-// OnNth returns an Injector that applies f to the nth matching call, counting from 1.
-func OnNth(n int, match func(Call) bool, f Fault) Injector {
-	return InjectorFunc(func(c Call) Fault {
-		if !match(c) {
-			return Fault{}
-		}
-		n--
-		if n != 0 {
-			return Fault{}
-		}
-		return f
-	})
-}
-
-// FirstOf returns an Injector that consults injectors in order and applies the first non-zero
-// fault.
-func FirstOf(injectors ...Injector) Injector {
-	return InjectorFunc(func(c Call) Fault {
-		for _, in := range injectors {
-			if f := in.Inject(c); !f.none() {
-				return f
-			}
-		}
-		return Fault{}
-	})
+type injector interface {
+	inject(c storeCall) callFault
 }

@@ -14,22 +14,26 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Faulty wraps s and injects the fault that the Injector chooses for each call. It works with any
+// Faulty returns a store whose calls reach s through link, so that a [Cluster] without a network
+// can implement [Partitioner], [ReplyDropper] and [Gateway]. Closing the result closes s.
+func Faulty(s dcs.Store, link *Link) dcs.Store { return newFaulty(s, link) }
+
+// newFaulty wraps s and injects the fault that the injector chooses for each call. It works with any
 // implementation, and inside a testing/synctest bubble. Delays use the real clock, which is the
 // fake clock inside a bubble.
 //
-// A Faulty store still satisfies the dcs contract, provided that Fault.Fail and Fault.Answer do.
+// A Faulty store still satisfies the dcs contract, provided that callFault.Fail and callFault.Answer do.
 // Closing it cancels all calls in progress and closes s. As with real stores, it is unspecified
 // whether a call succeeds if its reply arrives at the instant its context is done.
-func Faulty(s dcs.Store, in Injector) dcs.Store {
-	f := &faulty{inner: s, injector: in, clock: clock.New(), calls: map[Kind]int{}}
+func newFaulty(s dcs.Store, in injector) dcs.Store {
+	f := &faulty{inner: s, injector: in, clock: clock.New(), calls: map[callKind]int{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	return f
 }
 
 type faulty struct {
 	inner    dcs.Store
-	injector Injector
+	injector injector
 	clock    clock.Clock
 
 	ctx    context.Context // canceled by Close
@@ -37,7 +41,7 @@ type faulty struct {
 
 	mu      sync.Mutex // guards the fields below and serializes the injector
 	closed  bool
-	calls   map[Kind]int
+	calls   map[callKind]int
 	held    <-chan struct{} // closed when the last held request has been applied
 	flights sync.WaitGroup
 }
@@ -47,19 +51,19 @@ var errLost = errors.New("the request was lost")
 
 // flight is a call in progress.
 type flight struct {
-	call   Call
-	fault  Fault
+	call   storeCall
+	fault  callFault
 	before <-chan struct{} // if held: closed when all earlier held requests have been applied
 	landed func()          // if held: called once, when the request is applied or dropped
 }
 
 // begin consults the injector. It returns false if the call should be passed through unchanged.
-func (f *faulty) begin(call Call) (*flight, bool) {
+func (f *faulty) begin(call storeCall) (*flight, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls[call.Kind]++
 	call.N = f.calls[call.Kind]
-	fault := f.injector.Inject(call)
+	fault := f.injector.inject(call)
 	if f.closed || fault.none() {
 		return nil, false
 	}
@@ -111,7 +115,7 @@ type reply[T any] struct {
 }
 
 // do makes one call, applying its fault.
-func do[T any](ctx context.Context, f *faulty, call Call, send func(context.Context) (T, error)) (T, error) {
+func do[T any](ctx context.Context, f *faulty, call storeCall, send func(context.Context) (T, error)) (T, error) {
 	var none T
 	if ctx.Err() != nil {
 		return send(ctx)
@@ -179,7 +183,7 @@ func arrive[T any](ctx context.Context, f *faulty, fl *flight, send func(context
 }
 
 // noReply returns the error for a caller that stopped waiting for a reply.
-func noReply(c Call, cause error) error {
+func noReply(c storeCall, cause error) error {
 	switch {
 	case !c.Writes():
 		return fmt.Errorf("%s: no reply: %w", c, cause)
@@ -191,13 +195,13 @@ func noReply(c Call, cause error) error {
 }
 
 func (f *faulty) Get(ctx context.Context, key string) (dcs.KV, error) {
-	return do(ctx, f, Call{Kind: KindGet, Key: key}, func(ctx context.Context) (dcs.KV, error) {
+	return do(ctx, f, storeCall{Kind: kindGet, Key: key}, func(ctx context.Context) (dcs.KV, error) {
 		return f.inner.Get(ctx, key)
 	})
 }
 
 func (f *faulty) List(ctx context.Context, prefix string) ([]dcs.KV, error) {
-	return do(ctx, f, Call{Kind: KindList, Key: prefix}, func(ctx context.Context) ([]dcs.KV, error) {
+	return do(ctx, f, storeCall{Kind: kindList, Key: prefix}, func(ctx context.Context) ([]dcs.KV, error) {
 		return f.inner.List(ctx, prefix)
 	})
 }
@@ -205,13 +209,13 @@ func (f *faulty) List(ctx context.Context, prefix string) ([]dcs.KV, error) {
 func (f *faulty) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 	// The request may arrive after the caller has reused its buffers.
 	txn = clone(txn)
-	return do(ctx, f, Call{Kind: KindCommit, Key: outcome.Keys(txn), Txn: txn}, func(ctx context.Context) (dcs.Revision, error) {
+	return do(ctx, f, storeCall{Kind: kindCommit, Key: outcome.Keys(txn), Txn: txn}, func(ctx context.Context) (dcs.Revision, error) {
 		return f.inner.Commit(ctx, txn)
 	})
 }
 
 func (f *faulty) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
-	session, err := do(ctx, f, Call{Kind: KindNewSession}, func(ctx context.Context) (dcs.Session, error) {
+	session, err := do(ctx, f, storeCall{Kind: kindNewSession}, func(ctx context.Context) (dcs.Session, error) {
 		return f.inner.NewSession(ctx, ttl)
 	})
 	if err != nil {
@@ -235,15 +239,15 @@ type faultySession struct {
 }
 
 func (s *faultySession) Renew(ctx context.Context) error {
-	return s.do(ctx, KindRenew, s.Session.Renew)
+	return s.do(ctx, kindRenew, s.Session.Renew)
 }
 
 func (s *faultySession) Close(ctx context.Context) error {
-	return s.do(ctx, KindCloseSession, s.Session.Close)
+	return s.do(ctx, kindCloseSession, s.Session.Close)
 }
 
-func (s *faultySession) do(ctx context.Context, kind Kind, send func(context.Context) error) error {
-	_, err := do(ctx, s.store, Call{Kind: kind, Session: s.ID()}, func(ctx context.Context) (struct{}, error) {
+func (s *faultySession) do(ctx context.Context, kind callKind, send func(context.Context) error) error {
+	_, err := do(ctx, s.store, storeCall{Kind: kind, Session: s.ID()}, func(ctx context.Context) (struct{}, error) {
 		return struct{}{}, send(ctx)
 	})
 	return err
@@ -274,7 +278,7 @@ type faultyWatch struct {
 }
 
 func (w *faultyWatch) run(ctx context.Context) {
-	if fl, faulted := w.store.begin(Call{Kind: KindWatch, Key: w.prefix}); faulted {
+	if fl, faulted := w.store.begin(storeCall{Kind: kindWatch, Key: w.prefix}); faulted {
 		if fl.fault.Fail != nil {
 			w.deliver(dcs.Update{Err: fmt.Errorf("%s: %w", fl.call, fl.fault.Fail)})
 		}
@@ -308,7 +312,7 @@ func (w *faultyWatch) reach(ctx context.Context, fl *flight) bool {
 }
 
 func (w *faultyWatch) relay(ctx context.Context, u dcs.Update) {
-	fl, faulted := w.store.begin(Call{Kind: KindUpdate, Key: w.prefix})
+	fl, faulted := w.store.begin(storeCall{Kind: kindUpdate, Key: w.prefix})
 	if !faulted {
 		w.deliver(u)
 		return

@@ -30,7 +30,7 @@ func withFaults(t *testing.T, in dcstest.Injector, body func(w faultyWorld)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := memory.New(memory.Config{})
 		defer c.Close()
-		w := faultyWorld{T: t, direct: c.Client("as"), store: dcstest.Faulty(c.Client("faulty"), in)}
+		w := faultyWorld{T: t, direct: c.Client("as"), store: dcstest.FaultyWith(c.Client("faulty"), in)}
 		defer func() { require.NoError(t, w.store.Close()) }()
 		body(w)
 	})
@@ -337,10 +337,10 @@ func TestInjectors(t *testing.T) {
 
 	second := dcstest.OnNth(2, commits, lost)
 	in := dcstest.FirstOf(second, dcstest.OnNth(1, commits, dcstest.Fault{Twice: true}))
-	require.False(t, in.Inject(dcstest.Call{Kind: dcstest.KindGet, Key: "/k"}).Lose)
-	require.True(t, in.Inject(take).Twice)
-	require.True(t, in.Inject(take).Lose)
-	require.Zero(t, in.Inject(take))
+	require.False(t, dcstest.Inject(in, dcstest.Call{Kind: dcstest.KindGet, Key: "/k"}).Lose)
+	require.True(t, dcstest.Inject(in, take).Twice)
+	require.True(t, dcstest.Inject(in, take).Lose)
+	require.Zero(t, dcstest.Inject(in, take))
 }
 
 // TestConformanceWithSlowCalls verifies that a store with delays passes the suite.
@@ -351,7 +351,7 @@ func TestConformanceWithSlowCalls(t *testing.T) {
 			t.Helper()
 			return &slowCluster{dcstest.NewMemory(t, memory.Config{})}
 		},
-		Traits: dcstest.Traits{Linger: time.Second, MaxTxnKeys: memory.DefaultMaxTxn},
+		Traits: dcstest.Traits{Linger: time.Second, MaxTxnKeys: memoryMaxTxn},
 		Leaf:   dcstest.Bubble,
 	})
 }
@@ -362,7 +362,7 @@ type slowCluster struct{ memory *dcstest.Memory }
 
 func (c *slowCluster) Client(tb testing.TB, name string) (dcs.Store, clock.Clock) {
 	s, clk := c.memory.Client(tb, name)
-	return dcstest.Faulty(s, dcstest.InjectorFunc(func(c dcstest.Call) dcstest.Fault {
+	return dcstest.FaultyWith(s, dcstest.InjectorFunc(func(c dcstest.Call) dcstest.Fault {
 		return dcstest.Fault{
 			Delay:      time.Duration(c.N*7919%13) * time.Millisecond,
 			ReplyDelay: time.Duration(c.N*104729%11) * time.Millisecond,

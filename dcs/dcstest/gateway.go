@@ -97,15 +97,15 @@ func (l *Link) Misdirect(mishap Mishap) (done <-chan struct{}) {
 	return l.next.done
 }
 
-// misdirect returns the Fault that simulates the pending gateway fault, if it applies to the call
+// misdirect returns the fault that simulates the pending gateway fault, if it applies to the call
 // c. The caller must hold mu.
-func (l *Link) misdirect(c Call) (Fault, bool) {
-	if l.next == nil || c.Kind != KindCommit || len(c.Txn.Then) == 0 {
-		return Fault{}, false
+func (l *Link) misdirect(c storeCall) (callFault, bool) {
+	if l.next == nil || c.Kind != kindCommit || len(c.Txn.Then) == 0 {
+		return callFault{}, false
 	}
 	next := l.next
 	l.next = nil
-	fault := Fault{Done: sync.OnceFunc(func() { close(next.done) })}
+	fault := callFault{Done: sync.OnceFunc(func() { close(next.done) })}
 	switch next.mishap {
 	case RefusedAfterwards:
 		fault.Answer = errGateway
@@ -115,9 +115,4 @@ func (l *Link) misdirect(c Call) (Fault, bool) {
 		fault.Twice = true
 	}
 	return fault, true
-}
-
-// Misdirect implements Gateway.
-func (m *Memory) Misdirect(client string, mishap Mishap) <-chan struct{} {
-	return m.Link(client).Misdirect(mishap)
 }

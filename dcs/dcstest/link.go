@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Link is an Injector that models one client's connection to the store. It can be cut and healed
+// Link models one client's connection to the store. It can be cut and healed
 // while calls are in progress. The zero value is a working connection. A Link is safe for
 // concurrent use.
 type Link struct {
@@ -65,24 +65,24 @@ func (l *Link) Heal() {
 	l.healed, l.mute, l.refused, l.dropped = nil, false, false, nil
 }
 
-// Inject implements Injector.
-func (l *Link) Inject(c Call) Fault {
+// inject implements injector.
+func (l *Link) inject(c storeCall) callFault {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if fault, applies := l.misdirect(c); applies {
 		return fault
 	}
-	watching := c.Kind == KindWatch || c.Kind == KindUpdate
+	watching := c.Kind == kindWatch || c.Kind == kindUpdate
 	switch {
 	case l.healed == nil:
-		return Fault{}
+		return callFault{}
 	case l.mute && !watching:
 		dropped := l.dropped
-		return Fault{Swallow: true, Done: func() { l.signal(dropped) }}
+		return callFault{Swallow: true, Done: func() { l.signal(dropped) }}
 	case l.refused && !watching:
-		return Fault{Fail: fmt.Errorf("the link is down: %w", dcs.ErrUnavailable)}
+		return callFault{Fail: fmt.Errorf("the link is down: %w", dcs.ErrUnavailable)}
 	default:
-		return Fault{Hold: l.healed}
+		return callFault{Hold: l.healed}
 	}
 }
 

@@ -104,7 +104,7 @@ var lockCases = []suiteCase{
 type lockContest struct {
 	e     *env
 	admin dcs.Store
-	terms *Terms
+	terms *termLog
 	end   context.CancelFunc
 	ended sync.WaitGroup
 
@@ -113,13 +113,13 @@ type lockContest struct {
 	errs  []error
 }
 
-// lockName identifies the lock in the contest's Terms.
+// lockName identifies the lock in the contest's termLog.
 const lockName = "the lock"
 
 // compete starts a contest between the named contenders.
 func (e *env) compete(t *testing.T, names ...string) *lockContest {
 	t.Helper()
-	c := &lockContest{e: e, admin: e.client(t, "admin"), terms: NewTerms(e.clk)}
+	c := &lockContest{e: e, admin: e.client(t, "admin"), terms: newTermLog(e.clk)}
 	ctx, cancel := context.WithCancel(e.ctx)
 	c.end = cancel
 	for _, name := range names {
@@ -158,9 +158,9 @@ func (c *lockContest) hold(ctx context.Context, name string, token dcs.Revision)
 }
 
 // await waits for a lock holder whose fencing token is greater than the given one.
-func (c *lockContest) await(t *testing.T, after dcs.Revision) Term {
+func (c *lockContest) await(t *testing.T, after dcs.Revision) heldTerm {
 	t.Helper()
-	var found Term
+	var found heldTerm
 	c.e.until(t, "wait for the next lock holder", func(context.Context) error {
 		c.mu.Lock()
 		failed := errors.Join(c.errs...)

@@ -128,7 +128,7 @@ func harness(d *defect) dcstest.Harness[*cluster] {
 				shared: map[string]any{},
 			}
 		},
-		Traits: dcstest.Traits{MaxTxnKeys: memory.DefaultMaxTxn, Linger: time.Second},
+		Traits: dcstest.Traits{MaxTxnKeys: memoryMaxTxn, Linger: time.Second},
 		Leaf:   dcstest.Bubble,
 		Lock:   lockertest.Contend,
 	}

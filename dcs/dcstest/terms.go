@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Terms records who held each lock and when, in real time. It detects two holders at the same
+// termLog records who held each lock and when, in real time. It detects two holders at the same
 // instant, and fencing tokens that do not increase. Record terms in the code that relies on the
 // lock, not from the lock's own state:
 //
@@ -20,46 +20,46 @@ import (
 //	work(lease.Context())
 //	term.End() // all work under the lock has stopped
 //
-// Terms is safe for concurrent use.
-type Terms struct {
+// termLog is safe for concurrent use.
+type termLog struct {
 	clock clock.Clock
 	begun time.Time
 
 	mu    sync.Mutex
-	terms []*Term // in start order
+	terms []*heldTerm // in start order
 }
 
-// Term is a period during which one holder relied on one lock.
-type Term struct {
+// heldTerm is a period during which one holder relied on one lock.
+type heldTerm struct {
 	Lock   string
 	Holder string
 	Token  dcs.Revision
 	Begin  time.Time
 	Until  time.Time // end time, or zero if the term has not ended
 
-	terms *Terms
+	terms *termLog
 }
 
-// NewTerms returns an empty Terms. The trueTime clock must be shared by all holders. If it is nil,
+// newTermLog returns an empty termLog. All holders must share trueTime. If it is nil,
 // the real clock is used, which is the fake clock inside a testing/synctest bubble.
-func NewTerms(trueTime clock.Clock) *Terms {
+func newTermLog(trueTime clock.Clock) *termLog {
 	if trueTime == nil {
 		trueTime = clock.New()
 	}
-	return &Terms{clock: trueTime, begun: trueTime.Now()}
+	return &termLog{clock: trueTime, begun: trueTime.Now()}
 }
 
 // Begin records that the given holder starts relying on the named lock.
-func (t *Terms) Begin(lock, holder string, token dcs.Revision) *Term {
+func (t *termLog) Begin(lock, holder string, token dcs.Revision) *heldTerm {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	term := &Term{Lock: lock, Holder: holder, Token: token, Begin: t.clock.Now(), terms: t}
+	term := &heldTerm{Lock: lock, Holder: holder, Token: token, Begin: t.clock.Now(), terms: t}
 	t.terms = append(t.terms, term)
 	return term
 }
 
 // End records that all work in the term has stopped. Only the first call has an effect.
-func (m *Term) End() {
+func (m *heldTerm) End() {
 	m.terms.mu.Lock()
 	defer m.terms.mu.Unlock()
 	if m.Until.IsZero() {
@@ -68,10 +68,10 @@ func (m *Term) End() {
 }
 
 // All returns copies of a lock's terms in start order.
-func (t *Terms) All(lock string) []Term {
+func (t *termLog) All(lock string) []heldTerm {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	var all []Term
+	var all []heldTerm
 	for _, term := range t.terms {
 		if term.Lock == lock {
 			all = append(all, *term)
@@ -84,7 +84,7 @@ func (t *Terms) All(lock string) []Term {
 // time, and a term that has not ended is treated as lasting forever. A new holder must have a
 // greater token than the previous holder. The same holder may keep its token, because it may have
 // moved the lock to a new session.
-func (t *Terms) Violations() []string {
+func (t *termLog) Violations() []string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var found []string
@@ -105,7 +105,7 @@ func (t *Terms) Violations() []string {
 }
 
 // Verify fails the test and logs all terms if there are violations.
-func (t *Terms) Verify(tb testing.TB) {
+func (t *termLog) Verify(tb testing.TB) {
 	tb.Helper()
 	found := t.Violations()
 	for _, violation := range found {
@@ -117,7 +117,7 @@ func (t *Terms) Verify(tb testing.TB) {
 }
 
 // String lists the terms, one per line.
-func (t *Terms) String() string {
+func (t *termLog) String() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var text strings.Builder
@@ -128,7 +128,7 @@ func (t *Terms) String() string {
 }
 
 // show formats a term. The caller must hold mu.
-func (t *Terms) show(m *Term) string {
+func (t *termLog) show(m *heldTerm) string {
 	end := "no end"
 	if !m.Until.IsZero() {
 		end = m.Until.Sub(t.begun).String()
@@ -137,7 +137,7 @@ func (t *Terms) show(m *Term) string {
 }
 
 // overlap formats the duration for which two terms overlapped, if it is known.
-func overlap(earlier, later *Term) string {
+func overlap(earlier, later *heldTerm) string {
 	end := earlier.Until
 	if end.IsZero() || !later.Until.IsZero() && later.Until.Before(end) {
 		end = later.Until

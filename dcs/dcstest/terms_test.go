@@ -104,7 +104,7 @@ func TestTermsOfLockersUnderNoise(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			var nodes sync.WaitGroup
 			for _, name := range []string{"a", "b", "c"} {
-				store := dcstest.Faulty(c.Client(name), randomFaults{seed: seed, node: name})
+				store := dcstest.FaultyWith(c.Client(name), dcstest.InjectorFunc(randomFaults{seed: seed, node: name}.Inject))
 				nodes.Go(func() {
 					defer func() { _ = store.Close() }()
 					_ = lockertest.Contend(ctx, dcstest.Contender{

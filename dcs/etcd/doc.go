@@ -38,7 +38,7 @@
 // # Space
 //
 // An etcd that is never compacted rejects writes once its database is full. Store implements
-// dcs.HealthReporter and warns about this.
+// storeinfo.HealthReporter and warns about this.
 //
 // # Multiple members
 //

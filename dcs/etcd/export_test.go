@@ -17,3 +17,9 @@ func ReturnToFirst(s *Store) { s.route.prefer(s.route.known[0], s.clock.Now(), 0
 
 // MemberInUse returns the address of the member that receives the store's calls.
 func MemberInUse(s *Store) string { return s.route.current() }
+
+// The default limits of a request.
+const (
+	DefaultMaxRequestBytes = defaultMaxRequestBytes
+	DefaultMaxTxnOps       = defaultMaxTxnOps
+)

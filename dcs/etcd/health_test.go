@@ -12,10 +12,11 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/internal/storeinfo"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-func codesOf(warnings []dcs.Warning) string {
+func codesOf(warnings []storeinfo.Warning) string {
 	var all []string
 	for _, w := range warnings {
 		code, _, _ := strings.Cut(w.Code, " ")
@@ -25,7 +26,7 @@ func codesOf(warnings []dcs.Warning) string {
 }
 
 // health calls Health until a member responds within its fixed timeout of one second.
-func health(t *testing.T, s *etcd.Store, prefix string) (warnings []dcs.Warning) {
+func health(t *testing.T, s *etcd.Store, prefix string) (warnings []storeinfo.Warning) {
 	t.Helper()
 	require.NoError(t, retry(t, func(ctx context.Context) (err error) {
 		warnings, err = s.Health(ctx, prefix)

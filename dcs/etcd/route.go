@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -179,6 +181,9 @@ type picker struct {
 }
 
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
+	if member, ok := info.Ctx.Value(pinKey{}).(*pin); ok {
+		return member.pick(p)
+	}
 	r, ok := info.Ctx.Value(routeKey{}).(*route)
 	if !ok {
 		return balancer.PickResult{SubConn: p.conns[0]}, nil
@@ -190,4 +195,31 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 			r.leave(p.connected[i])
 		}
 	}}, nil
+}
+
+// pin sends a call over the existing connection to one member, and fails it if there is none.
+type pin struct {
+	address string      // host:port
+	used    atomic.Bool // the member was connected
+}
+
+type pinKey struct{}
+
+func newPin(endpoint string) *pin {
+	if _, address, isURL := strings.Cut(endpoint, "://"); isURL {
+		endpoint, _, _ = strings.Cut(address, "/")
+	}
+	return &pin{address: endpoint}
+}
+
+// with returns a context whose calls go to the pinned member.
+func (m *pin) with(ctx context.Context) context.Context { return context.WithValue(ctx, pinKey{}, m) }
+
+func (m *pin) pick(p *picker) (balancer.PickResult, error) {
+	i := slices.IndexFunc(p.connected, func(key string) bool { return strings.HasPrefix(key, m.address+" ") })
+	if i < 0 {
+		return balancer.PickResult{}, status.Errorf(codes.Unavailable, "not connected to %s", m.address)
+	}
+	m.used.Store(true)
+	return balancer.PickResult{SubConn: p.conns[i]}, nil
 }

@@ -31,8 +31,7 @@ import (
 )
 
 const (
-	// DefaultDialTimeout is the default timeout for one connection attempt.
-	DefaultDialTimeout = 2 * time.Second
+	defaultDialTimeout = 2 * time.Second
 
 	// Reconnect quickly after a server restart.
 	minReconnectWait = 50 * time.Millisecond
@@ -43,9 +42,9 @@ const (
 	pingInterval = 10 * time.Second
 	pingTimeout  = 3 * time.Second
 
-	// DefaultMaxRequestBytes and DefaultMaxTxnOps match etcd's defaults.
-	DefaultMaxRequestBytes = 3 << 19
-	DefaultMaxTxnOps       = 128
+	// defaultMaxRequestBytes and defaultMaxTxnOps match etcd's defaults.
+	defaultMaxRequestBytes = 3 << 19
+	defaultMaxTxnOps       = 128
 
 	// maxOverhead is the gRPC message overhead that etcd allows on top of the request size.
 	maxOverhead = 512 << 10
@@ -74,8 +73,7 @@ type Config struct {
 	CurrentPassword func() (string, error)
 	// NoProxy makes the store connect directly, even if https_proxy is set in the environment.
 	NoProxy bool
-	// DialTimeout limits one connection attempt, not a whole call. The default is
-	// DefaultDialTimeout.
+	// DialTimeout limits one connection attempt, not a whole call. The default is 2 s.
 	DialTimeout time.Duration
 	// MaxRequestBytes and MaxTxnOps must match the server options of the same names; zero selects
 	// etcd's defaults. Larger transactions are rejected locally with dcs.ErrInvalid.
@@ -128,8 +126,8 @@ func Open(ctx context.Context, cfg Config) (*Store, error) {
 		clock:    cfg.Clock,
 		logger:   cfg.Logger,
 		login:    &login{username: cfg.Username, password: cfg.CurrentPassword},
-		maxBytes: cmp.Or(cfg.MaxRequestBytes, DefaultMaxRequestBytes),
-		maxOps:   cmp.Or(cfg.MaxTxnOps, DefaultMaxTxnOps),
+		maxBytes: cmp.Or(cfg.MaxRequestBytes, defaultMaxRequestBytes),
+		maxOps:   cmp.Or(cfg.MaxTxnOps, defaultMaxTxnOps),
 		streams:  map[*watch]context.CancelCauseFunc{},
 	}
 	s.exposure = exposure.Link{
@@ -241,7 +239,7 @@ func (c Config) dialOptions(maxBytes int, dialer *recovery.Dialer) []grpc.DialOp
 				Jitter:     0.2,
 				MaxDelay:   maxReconnectWait,
 			},
-			MinConnectTimeout: cmp.Or(c.DialTimeout, DefaultDialTimeout),
+			MinConnectTimeout: cmp.Or(c.DialTimeout, defaultDialTimeout),
 		}),
 		grpc.WithDefaultCallOptions(
 			grpc.WaitForReady(true),

@@ -10,12 +10,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/benbjohnson/clock"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/pace"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -67,6 +69,8 @@ type watch struct {
 	lost     bool              // a disconnection has been reported to the reader
 	state    map[string]dcs.KV // nil while no stream is active
 	revision int64             // store revision up to which state is complete
+	// postponed is the timer that will deliver the latest changes of a large state, or nil.
+	postponed *clock.Timer
 }
 
 // Watch implements dcs.Store.
@@ -213,7 +217,22 @@ func (w *watch) apply(events []*mvccpb.Event) {
 			w.state[string(event.Kv.Key)] = fromEtcd(event.Kv)
 		}
 	}
-	if len(events) > 0 {
+	if len(events) == 0 || w.postponed != nil {
+		return
+	}
+	if interval := pace.Interval(len(w.state)); interval > 0 {
+		w.postponed = w.store.clock.AfterFunc(interval, w.deliverPostponed)
+		return
+	}
+	w.deliverState(time.Time{})
+}
+
+// deliverPostponed delivers the changes that have accumulated since apply started the timer.
+func (w *watch) deliverPostponed() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.postponed != nil { // The stream may have ended while the timer fired.
+		w.postponed = nil
 		w.deliverState(time.Time{})
 	}
 }
@@ -223,6 +242,10 @@ func (w *watch) unfollow() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.state = nil
+	if w.postponed != nil {
+		w.postponed.Stop()
+		w.postponed = nil
+	}
 }
 
 // end closes the channel.
@@ -237,7 +260,7 @@ func (w *watch) end() {
 // deliverState delivers the current state, with asOf as its dcs.Update.AsOf. The caller must hold
 // mu.
 func (w *watch) deliverState(asOf time.Time) {
-	var kvs []dcs.KV
+	kvs := slices.Grow([]dcs.KV(nil), len(w.state))
 	for _, kv := range w.state {
 		kv.Value = slices.Clone(kv.Value)
 		kvs = append(kvs, kv)

@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -151,4 +152,32 @@ func TestRenewalConfirmsWatch(t *testing.T) {
 		last = u.AsOf
 	}
 	require.ErrorIs(t, prover.RenewIf(t.Context(), []dcs.Guard{dcs.At("/mine/lock", rev+1)}), dcs.ErrConflict)
+}
+
+// TestLargeWatchCombinesChanges verifies that a watch of many keys is not copied for every write.
+func TestLargeWatchCombinesChanges(t *testing.T) {
+	t.Parallel()
+	clk := clock.NewMock()
+	s := open(t, etcd.Config{Endpoints: testbed.StartEtcd(t).Endpoints(), Clock: clk})
+	const keys = 600
+	for i := range keys / 100 {
+		var txn dcs.Txn
+		for k := range 100 {
+			txn.Then = append(txn.Then, dcs.Op{Key: fmt.Sprintf("/many/%d/%d", i, k)})
+		}
+		_, err := s.Commit(t.Context(), txn)
+		require.NoError(t, err)
+	}
+	large, small := s.Watch(t.Context(), "/many/"), s.Watch(t.Context(), "/many/new")
+	require.Len(t, (<-large).KVs, keys)
+	for i := range 20 {
+		_, err := dcs.Put(t.Context(), s, fmt.Sprintf("/many/new%d", i), nil)
+		require.NoError(t, err)
+		await(t, small, func(u dcs.Update) bool { return len(u.KVs) == i+1 })
+	}
+	require.Empty(t, large)
+	require.Eventually(t, func() bool {
+		clk.Add(100 * time.Millisecond)
+		return len(large) > 0 && len((<-large).KVs) == keys+20
+	}, testTimeout, 50*time.Millisecond)
 }

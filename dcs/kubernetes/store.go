@@ -38,16 +38,24 @@ const field = "state"
 // watchFor is the duration after which the server closes a watch.
 const watchFor = 5 * time.Minute
 
-// Store implements dcs.Store on a ConfigMap.
-type Store struct {
+// configMapStore implements dcs.Store on a ConfigMap.
+type configMapStore struct {
 	*object.Store
 	client *web.Client
 	ended  context.CancelFunc
 	object *configMap
 }
 
-// Open returns a Store. It does not contact the API server.
-func Open(cfg Config) (*Store, error) {
+// Open returns a store. It does not contact the API server.
+func Open(cfg Config) (dcs.Store, error) {
+	store, err := open(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return store, nil
+}
+
+func open(cfg Config) (*configMapStore, error) {
 	if cfg.Name == "" {
 		return nil, fmt.Errorf("kubernetes: Name is required: %w", dcs.ErrInvalid)
 	}
@@ -71,11 +79,11 @@ func Open(cfg Config) (*Store, error) {
 		cancel()
 		return nil, err
 	}
-	return &Store{store, client, cancel, m}, nil
+	return &configMapStore{store, client, cancel, m}, nil
 }
 
 // Close implements dcs.Store.
-func (s *Store) Close() error {
+func (s *configMapStore) Close() error {
 	s.ended()
 	err := s.Store.Close()
 	s.object.drop()

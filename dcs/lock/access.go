@@ -80,7 +80,7 @@ func (a lockerAccess) ReleaseUnheld(listed []dcs.KV, except string) {
 		}
 		// Callers bind keys of their own to the session. Only a lock has a companion key.
 		if slices.ContainsFunc(listed, func(other dcs.KV) bool {
-			lock, companion := strings.CutSuffix(other.Key, TwinSuffix)
+			lock, companion := strings.CutSuffix(other.Key, twinSuffix)
 			return companion && lock == kv.Key && other.Session == s.id
 		}) {
 			s.addLeak(leak{key: kv.Key, token: kv.Created})

@@ -40,7 +40,7 @@ type acquisition struct {
 
 // txn returns the transaction that acquires the lock in the given session.
 func (a *acquisition) txn(id dcs.SessionID) dcs.Txn {
-	companion := dcs.Guard{Key: a.key + TwinSuffix, Absent: a.companion == 0, Revision: a.companion}
+	companion := dcs.Guard{Key: a.key + twinSuffix, Absent: a.companion == 0, Revision: a.companion}
 	return dcs.Txn{
 		If:   append([]dcs.Guard{{Key: a.key, Absent: true}, companion}, a.with.If...),
 		Then: append(a.writes(id), a.with.Then...),
@@ -51,7 +51,7 @@ func (a *acquisition) txn(id dcs.SessionID) dcs.Txn {
 func (a *acquisition) writes(id dcs.SessionID) []dcs.Op {
 	return []dcs.Op{
 		{Key: a.key, Value: a.value, Session: id},
-		{Key: a.key + TwinSuffix, Value: a.value, Session: id},
+		{Key: a.key + twinSuffix, Value: a.value, Session: id},
 	}
 }
 
@@ -151,7 +151,7 @@ func (a *acquisition) afterConflict(ctx context.Context, conflict error) (token 
 		return 0, false, &HeldError{Key: a.key, Holder: kv}
 	}
 	if !a.leftover(kv) {
-		companion, err := a.session.get(ctx, a.key+TwinSuffix)
+		companion, err := a.session.get(ctx, a.key+twinSuffix)
 		switch {
 		case err != nil && !errors.Is(err, dcs.ErrNotFound):
 			return 0, a.unknown > 0, fmt.Errorf("read companion key after conflict: %w", err)
@@ -172,7 +172,7 @@ func (a *acquisition) afterConflict(ctx context.Context, conflict error) (token 
 // afterCompanion handles a conflict when the lock key is absent, by determining who owns the
 // companion key. If a retry may succeed, it returns the original conflict error.
 func (a *acquisition) afterCompanion(ctx context.Context, conflict error) (token dcs.Revision, again bool, err error) {
-	kv, err := a.session.get(ctx, a.key+TwinSuffix)
+	kv, err := a.session.get(ctx, a.key+twinSuffix)
 	switch {
 	case errors.Is(err, dcs.ErrNotFound):
 		a.companion = 0

@@ -49,7 +49,7 @@ func (e *HeldError) Error() string {
 	if e.Holder.Revision == 0 {
 		return fmt.Sprintf("lock %s is held", e.Key)
 	}
-	if e.Holder.Key == e.Key+TwinSuffix {
+	if e.Holder.Key == e.Key+twinSuffix {
 		return fmt.Sprintf("lock %s is held until its holder %.100q (session %s) notices that the key was deleted, or until %s is also deleted",
 			e.Key, e.Holder.Value, e.Holder.Session, e.Holder.Key)
 	}

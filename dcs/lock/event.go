@@ -9,26 +9,30 @@ import (
 
 // Event reports a change in the state of a lock.
 type Event struct {
-	Kind  EventKind
+	// Kind is one of these values, which are stable:
+	//
+	//	waiting     another holder has the lock
+	//	acquired    the lock was acquired
+	//	ended       the lock is no longer held
+	//	store-away  the store became unavailable while waiting for the lock
+	//	store-back  the store is available again
+	Kind  string
 	Key   string
-	Lease *Lease // set for EventAcquired and EventEnded
-	// Holder is the current holder of the lock. It is set for EventWaiting.
+	Lease *Lease // set for "acquired" and "ended"
+	// Holder is the current holder of the lock. It is set for "waiting".
 	Holder dcs.KV
-	// Err is the store error for EventStoreAway. For EventEnded it is the reason why the lease
-	// ended before its work did, or nil if the lease was released.
+	// Err is the store error for "store-away". For "ended" it is the reason why the lease ended
+	// before its work did, or nil if the lease was released.
 	Err error
 }
 
-// EventKind is the kind of an Event.
-type EventKind string
-
-// Event kinds.
+// The values of Event.Kind.
 const (
-	EventWaiting   EventKind = "waiting"    // another holder has the lock
-	EventAcquired  EventKind = "acquired"   // the lock was acquired
-	EventEnded     EventKind = "ended"      // the lock is no longer held
-	EventStoreAway EventKind = "store-away" // the store became unavailable while waiting for the lock
-	EventStoreBack EventKind = "store-back" // the store is available again
+	eventWaiting   = "waiting"
+	eventAcquired  = "acquired"
+	eventEnded     = "ended"
+	eventStoreAway = "store-away"
+	eventStoreBack = "store-back"
 )
 
 func (l *Locker) emit(e Event) {
@@ -58,18 +62,18 @@ func (w *waitReporter) report(ctx context.Context, lease *Lease, err error) {
 		if w.unavailable {
 			w.unavailable = false
 			l.log.InfoContext(ctx, "store is available again", "lock", w.key)
-			l.emit(Event{Kind: EventStoreBack, Key: w.key})
+			l.emit(Event{Kind: eventStoreBack, Key: w.key})
 		}
 	case !w.unavailable:
 		w.unavailable = true
 		l.log.WarnContext(ctx, "store is unavailable while waiting for lock", "lock", w.key, "error", err)
-		l.emit(Event{Kind: EventStoreAway, Key: w.key, Err: err})
+		l.emit(Event{Kind: eventStoreAway, Key: w.key, Err: err})
 	}
 	switch {
 	case err == nil:
-		l.emit(Event{Kind: EventAcquired, Key: w.key, Lease: lease})
+		l.emit(Event{Kind: eventAcquired, Key: w.key, Lease: lease})
 	case held != nil && (w.holder.Created != held.Holder.Created || w.holder.Revision == 0):
 		w.holder = held.Holder
-		l.emit(Event{Kind: EventWaiting, Key: w.key, Holder: held.Holder})
+		l.emit(Event{Kind: eventWaiting, Key: w.key, Holder: held.Holder})
 	}
 }

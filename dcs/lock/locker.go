@@ -19,8 +19,8 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// TwinSuffix is appended to a lock's name to form the name of its companion key. See Locker.
-const TwinSuffix = leasing.TwinSuffix // .twin
+// twinSuffix is appended to a lock's name to form the name of its companion key. See Locker.
+const twinSuffix = leasing.TwinSuffix // .twin
 
 // attempts is the maximum number of tries for a call with an unknown outcome. After that, cleanup
 // is left to later renewals or to the end of the session.
@@ -97,7 +97,7 @@ type LockerConfig struct {
 // A transaction that must not depend on clocks can include Lease.Guard as a condition, because the
 // fencing token increases with every acquisition.
 //
-// Each lock has a companion key, named with TwinSuffix, that is written, moved and deleted together
+// Each lock has a companion key, whose name ends in .twin, that is written, moved and deleted together
 // with the lock key. If an operator deletes the lock key, the holder's lease ends at the next
 // renewal. The companion key then blocks the next holder until the previous one has released the
 // lock or must have stopped. A deleted companion key is restored. The store user needs the same
@@ -512,7 +512,7 @@ func (l *Locker) releaseAfterWork(ctx context.Context, lease *Lease, workErr err
 	if lost != nil {
 		lost = fmt.Errorf("hold %s: %w", lease.key, lost)
 	}
-	l.emit(Event{Kind: EventEnded, Key: lease.key, Lease: lease, Err: lost})
+	l.emit(Event{Kind: eventEnded, Key: lease.key, Lease: lease, Err: lost})
 	ctx = context.WithoutCancel(ctx)
 	if release > 0 {
 		var cancel context.CancelFunc
@@ -545,7 +545,7 @@ func (l *Locker) Holder(ctx context.Context, key string) (dcs.KV, error) {
 	defer cancel()
 	kv, err := l.cfg.Store.Get(ctx, key)
 	if errors.Is(err, dcs.ErrNotFound) {
-		kv, err = l.cfg.Store.Get(ctx, key+TwinSuffix)
+		kv, err = l.cfg.Store.Get(ctx, key+twinSuffix)
 	}
 	if err != nil {
 		return dcs.KV{}, fmt.Errorf("read holder of lock %s: %w", key, err)

@@ -11,16 +11,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 )
 
-// Config is another name for [LockerConfig].
-//
-// Deprecated: use LockerConfig.
-type Config = LockerConfig
-
-// New calls [NewLocker].
-//
-// Deprecated: use NewLocker.
-func New(cfg Config) (*Locker, error) { return NewLocker(cfg) }
-
 // TryHold is like Hold but does not wait. If the lock cannot be acquired, it returns the error from
 // TryAcquire, usually a *HeldError, without starting work.
 func (l *Locker) TryHold(ctx context.Context, key string, value []byte, work func(context.Context, *Lease) error) error {
@@ -90,7 +80,7 @@ func holderIn(kvs []dcs.KV, key string) dcs.KV {
 		switch kv.Key {
 		case key:
 			return kv
-		case key + TwinSuffix:
+		case key + twinSuffix:
 			twin = kv
 		}
 	}

@@ -331,7 +331,7 @@ func guardsFor(leases []*Lease) (held []*Lease, guards []dcs.Guard) {
 		if !ls.ended {
 			held = append(held, ls)
 			guards = append(guards, dcs.Guard{Key: ls.key, Revision: ls.revision})
-			companions = append(companions, dcs.Guard{Key: ls.key + TwinSuffix, Revision: ls.companion})
+			companions = append(companions, dcs.Guard{Key: ls.key + twinSuffix, Revision: ls.companion})
 		}
 	}
 	return held, append(guards, companions...)
@@ -415,7 +415,7 @@ func (s *lockerSession) verifyEach(held []*Lease) error {
 // restoreCompanion returns the revision of a lock's companion key, after rewriting the key if it is
 // no longer bound to this session.
 func (s *lockerSession) restoreCompanion(kv dcs.KV) (dcs.Revision, error) {
-	companion, err := s.get(s.ctx, kv.Key+TwinSuffix)
+	companion, err := s.get(s.ctx, kv.Key+twinSuffix)
 	if err == nil && companion.Session == s.id {
 		return companion.Revision, nil
 	}
@@ -426,7 +426,7 @@ func (s *lockerSession) restoreCompanion(kv dcs.KV) (dcs.Revision, error) {
 	err = s.call(s.ctx, "writing the companion key of "+kv.Key, func(ctx context.Context) error {
 		written, err = s.locker.cfg.Store.Commit(ctx, dcs.Txn{
 			If:   []dcs.Guard{{Key: kv.Key, Created: kv.Created, Revision: kv.Revision}},
-			Then: []dcs.Op{{Key: kv.Key + TwinSuffix, Value: kv.Value, Session: s.id}},
+			Then: []dcs.Op{{Key: kv.Key + twinSuffix, Value: kv.Value, Session: s.id}},
 		})
 		return err
 	})
@@ -855,7 +855,7 @@ func (s *lockerSession) deleteKey(ctx context.Context, kv dcs.KV, ls *Lease) err
 // It does so only if the companion key is bound to this session and no other lease or acquisition
 // uses it. An acquisition that starts after that check rewrites the companion key.
 func (s *lockerSession) deleteCompanion(ctx context.Context, key string, ls *Lease) error {
-	companion, err := s.locker.cfg.Store.Get(ctx, key+TwinSuffix)
+	companion, err := s.locker.cfg.Store.Get(ctx, key+twinSuffix)
 	switch {
 	case errors.Is(err, dcs.ErrNotFound):
 		return nil

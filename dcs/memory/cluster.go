@@ -13,8 +13,8 @@ import (
 
 // Default limits, similar to those of the real stores.
 const (
-	DefaultMaxValue = 1 << 20
-	DefaultMaxTxn   = 128
+	defaultMaxValue = 1 << 20
+	defaultMaxTxn   = 128
 )
 
 // Config configures a Cluster. The zero value is usable.
@@ -31,10 +31,10 @@ type Config struct {
 	// MoveCreates makes the cluster recreate a key that moves to another session, as stores do in
 	// which a key cannot change sessions. Otherwise the key's Created revision is preserved.
 	MoveCreates bool
-	// MaxValue is the maximum value size in bytes. The default is DefaultMaxValue.
+	// MaxValue is the maximum value size in bytes. The default is 1 MiB.
 	MaxValue int
 	// MaxTxn is the maximum number of guards, and of operations, in a transaction. The default is
-	// DefaultMaxTxn.
+	// 128.
 	MaxTxn int
 }
 
@@ -60,10 +60,10 @@ func New(cfg Config) *Cluster {
 		cfg.Linger = func(dcs.SessionID) time.Duration { return 0 }
 	}
 	if cfg.MaxValue == 0 {
-		cfg.MaxValue = DefaultMaxValue
+		cfg.MaxValue = defaultMaxValue
 	}
 	if cfg.MaxTxn == 0 {
-		cfg.MaxTxn = DefaultMaxTxn
+		cfg.MaxTxn = defaultMaxTxn
 	}
 	return &Cluster{cfg: cfg}
 }

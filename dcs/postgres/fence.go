@@ -54,11 +54,6 @@ func (s *Store) FenceSQL(ctx context.Context, tx *sql.Tx, lease Lease) error {
 	return s.FenceTx(ctx, tx, lease)
 }
 
-// Querier is the method of *sql.Tx that [Store.FenceTx] uses.
-type Querier interface {
-	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
-}
-
 // FenceTx is like [Store.Fence] for any wrapper of a database/sql transaction. With GORM, with or
 // without PrepareStmt:
 //
@@ -71,7 +66,10 @@ type Querier interface {
 //
 // Fencing has no effect outside of a transaction, so FenceTx returns [dcs.ErrInvalid] unless tx also
 // has Commit and Rollback methods.
-func (s *Store) FenceTx(ctx context.Context, tx Querier, lease Lease) error {
+func (s *Store) FenceTx(ctx context.Context, tx interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}, lease Lease,
+) error {
 	if _, ok := tx.(driver.Tx); !ok {
 		return fmt.Errorf("could not fence a transaction with lock %s: %T is not a transaction: %w", lease.Key(), tx, dcs.ErrInvalid)
 	}

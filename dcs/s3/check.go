@@ -16,18 +16,6 @@ import (
 	"github.com/pghad/pghad/internal/object"
 )
 
-// Problems that Check can report.
-var (
-	// ErrUnconditional indicates that the store ignores conditional writes.
-	ErrUnconditional = errors.New("the store ignores If-Match and If-None-Match, which could result in two leaders; use another store")
-	// ErrNotAtomic indicates that the store does not check a condition and write atomically.
-	ErrNotAtomic = errors.New("the store accepts several concurrent writes with the same condition, which could result in two leaders; use another store or another version of it")
-	// ErrTooFew indicates that the store limits the write rate per object.
-	ErrTooFew = errors.New("the store limits the write rate per object, but a cluster writes its object every second; use another store")
-	// ErrVersions indicates that the bucket has versioning enabled.
-	ErrVersions = errors.New("the bucket has versioning enabled, and three idle nodes write 86,400 versions per day: MinIO rejects writes after 10,000 versions, and AWS bills for each")
-)
-
 const (
 	racers = 4 // number of concurrent connections that Check writes on
 	rounds = 8
@@ -35,9 +23,9 @@ const (
 
 // Check verifies that the store honors conditional writes, including concurrent writes on several
 // connections, and that the bucket does not have versioning enabled. It uses a temporary object
-// next to the cluster's object, and deletes it afterward. Errors other than ErrUnconditional,
-// ErrNotAtomic, ErrTooFew and ErrVersions mean only that the check could not be completed.
-// Versioning is checked last, so ErrVersions implies that the other checks passed.
+// next to the cluster's object, and deletes it afterward. The error states whether the store is
+// unsuitable or the check could not be completed. Versioning is checked last, so an error about
+// versioning implies that the other checks passed.
 func (s *Store) Check(ctx context.Context) error {
 	probe := *s.file
 	probe.path += ".check-" + rand.Text() // other nodes may run the check concurrently
@@ -51,11 +39,11 @@ func (s *Store) Check(ctx context.Context) error {
 	return probe.checkVersioning(ctx)
 }
 
-// write is like Replace, but reports throttling as ErrTooFew.
+// write is like Replace, but reports throttling as object.ErrTooFew.
 func (f *file) write(ctx context.Context, old object.Version, content string) (object.Version, error) {
 	version, err := f.Replace(ctx, old, []byte(content))
 	if limit := (*throttled)(nil); errors.As(err, &limit) {
-		return "", fmt.Errorf("%w: %w", ErrTooFew, err)
+		return "", fmt.Errorf("%w: %w", object.ErrTooFew, err)
 	}
 	return version, err
 }
@@ -73,14 +61,14 @@ func (f *file) tryConditions(ctx context.Context) error {
 	for _, old := range []object.Version{"", first} {
 		switch _, err := f.write(ctx, old, "3"); {
 		case err == nil:
-			return ErrUnconditional
+			return object.ErrUnconditional
 		case !errors.Is(err, dcs.ErrConflict):
 			return err
 		}
 	}
 	now, _, err := f.Read(ctx)
 	if err == nil && now != second {
-		return ErrUnconditional
+		return object.ErrUnconditional
 	}
 	return err
 }
@@ -119,13 +107,13 @@ func (f *file) race(ctx context.Context) error {
 			}
 		}
 		if won > 1 {
-			return ErrNotAtomic
+			return object.ErrNotAtomic
 		}
 	}
 	return nil
 }
 
-// checkVersioning returns ErrVersions if the bucket has versioning enabled.
+// checkVersioning returns object.ErrVersions if the bucket has versioning enabled.
 func (f *file) checkVersioning(ctx context.Context) error {
 	var versioning struct {
 		Status string `xml:"Status"`
@@ -138,7 +126,7 @@ func (f *file) checkVersioning(ctx context.Context) error {
 	if versioning.Status != "Enabled" {
 		return nil
 	}
-	return ErrVersions
+	return object.ErrVersions
 }
 
 // readSetting reads a bucket setting.

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/s3"
+	"github.com/pghad/pghad/internal/object"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -84,9 +85,9 @@ func TestCheck(t *testing.T) {
 	}{
 		"good":                  {&bucket{}, nil},
 		"versioning suspended":  {&bucket{versioning: "<Status>Suspended</Status>"}, nil},
-		"versions":              {&bucket{versioning: "<Status>Enabled</Status>"}, s3.ErrVersions},
-		"conditions not atomic": {&bucket{nonAtomic: func() bool { return true }}, s3.ErrNotAtomic},
-		"one write per second":  {&bucket{throttles: true}, s3.ErrTooFew},
+		"versions":              {&bucket{versioning: "<Status>Enabled</Status>"}, object.ErrVersions},
+		"conditions not atomic": {&bucket{nonAtomic: func() bool { return true }}, object.ErrNotAtomic},
+		"one write per second":  {&bucket{throttles: true}, object.ErrTooFew},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/s3"
+	"github.com/pghad/pghad/internal/object"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/storetest"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -51,7 +52,7 @@ func TestCheckDetectsUnconditionalWrites(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("ETag", `"1"`) }))
 	defer server.Close()
-	require.ErrorIs(t, open(t, server.URL, "pghad").Check(t.Context()), s3.ErrUnconditional)
+	require.ErrorIs(t, open(t, server.URL, "pghad").Check(t.Context()), object.ErrUnconditional)
 }
 
 // TestCheckWithRejectedRequests verifies that a store that rejects requests is not reported as
@@ -62,7 +63,7 @@ func TestCheckWithRejectedRequests(t *testing.T) {
 	defer server.Close()
 	err := open(t, server.URL, "pghad").Check(t.Context())
 	require.ErrorIs(t, err, dcs.ErrDenied)
-	require.NotErrorIs(t, err, s3.ErrUnconditional)
+	require.NotErrorIs(t, err, object.ErrUnconditional)
 }
 
 // TestErrorClassification verifies that permanent rejections are distinguished from transient ones.

@@ -15,13 +15,6 @@ import (
 	"github.com/pghad/pghad/internal/test/simworld"
 )
 
-// Program is the production code that runs on each node. It gets its store, clocks and other
-// dependencies from env. It must return soon after ctx is done, and wait for its goroutines.
-//
-// If it returns an error, it is restarted a second later, as by a service manager. If it returns
-// nil, it has finished and is restarted only after a crash.
-type Program func(ctx context.Context, env *Env) error
-
 // Env gives a program access to its node, the store and the other nodes. Each start of the program
 // gets a new Env.
 type Env struct {
@@ -73,7 +66,7 @@ func (e *Env) Load() []byte { return slices.Clone(e.agent.Host.File) }
 // An error that wraps [dcs.ErrUnavailable] means that no program received the request. If the
 // request or response is lost, or the other program dies, Send blocks until ctx is done, as a real
 // connection would. The error then wraps [dcs.ErrAmbiguous], because the request may have been
-// handled or may still be. An error from the remote handler is returned as a [*RemoteError].
+// handled or may still be. An error from the remote handler is returned as text, and wraps neither.
 func (e *Env) Send(ctx context.Context, node string, request []byte) ([]byte, error) {
 	if cause := context.Cause(ctx); cause != nil {
 		return nil, fmt.Errorf("request to %s was not sent: %w: %w", node, dcs.ErrUnavailable, cause)
@@ -105,7 +98,7 @@ func (e *Env) Send(ctx context.Context, node string, request []byte) ([]byte, er
 	case err != nil: // this program was killed
 		return nil, fmt.Errorf("request to %s: %w: %w", node, dcs.ErrAmbiguous, err)
 	case failed != nil:
-		return nil, &RemoteError{Node: node, Text: failed.Error()}
+		return nil, fmt.Errorf("%s returned: %s", node, failed.Error())
 	}
 	return slices.Clone(reply), nil
 }
@@ -116,11 +109,3 @@ func (e *Env) Receive(handler func(ctx context.Context, from string, request []b
 	own, _ := e.agent.Own.(*programState)
 	own.receive = handler
 }
-
-// RemoteError is an error returned by another node's handler.
-type RemoteError struct {
-	Node string
-	Text string
-}
-
-func (e *RemoteError) Error() string { return e.Node + " returned: " + e.Text }

@@ -20,15 +20,14 @@ import (
 type Failure struct {
 	Plan       Plan          // can be saved as text and read with [ParsePlan]
 	Err        error         // the violation
-	At         time.Duration // time of the violation
-	Effects    []Effect      // effects recorded until then
-	Transcript string        // complete transcript of the run
+	at         time.Duration // time of the violation
+	transcript string        // complete transcript of the run
 	drawn      int           // number of incidents before shrinking
 	keep       string        // directory in which to save the plan
 }
 
 func newFailure(out outcome, drawn int, transcript string) *Failure {
-	return &Failure{Plan: out.plan, Err: out.err, At: out.at, Effects: out.effects, Transcript: transcript, drawn: drawn}
+	return &Failure{Plan: out.plan, Err: out.err, at: out.at, transcript: transcript, drawn: drawn}
 }
 
 // lastLines is the number of transcript lines in a failure message.
@@ -37,7 +36,7 @@ const lastLines = 40
 // String returns the violation, the plan and the end of the transcript.
 func (f *Failure) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v\nat %s of seed %d, with %d of %d incidents:\n\n", f.Err, f.At.Round(time.Millisecond), f.Plan.seed, len(f.Plan.incidents), f.drawn)
+	fmt.Fprintf(&b, "%v\nat %s of seed %d, with %d of %d incidents:\n\n", f.Err, f.at.Round(time.Millisecond), f.Plan.seed, len(f.Plan.incidents), f.drawn)
 	b.WriteString(indent(f.Plan.String()))
 	if f.keep != "" {
 		fmt.Fprintf(&b, "\nSave these lines as %s/NAME.plan, and the test will run that plan first.\n"+
@@ -56,7 +55,7 @@ func (f *Failure) GoString() string { return "\n" + f.String() }
 func (f *Failure) save(dir string) error {
 	name := filepath.Join(dir, fmt.Sprintf("seed-%d", f.Plan.seed))
 	head := "# " + strings.ReplaceAll(f.Err.Error(), "\n", "\n# ") + "\n"
-	return errors.Join(os.WriteFile(name+".plan", []byte(head+f.Plan.String()), 0o600), os.WriteFile(name+".transcript", []byte(f.Transcript), 0o600))
+	return errors.Join(os.WriteFile(name+".plan", []byte(head+f.Plan.String()), 0o600), os.WriteFile(name+".transcript", []byte(f.transcript), 0o600))
 }
 
 func indent(text string) string {
@@ -67,7 +66,7 @@ func indent(text string) string {
 // and lease renewals.
 func (f *Failure) readable() []string {
 	var lines []string
-	for line := range strings.Lines(f.Transcript) {
+	for line := range strings.Lines(f.transcript) {
 		line = strings.TrimRight(line, "\n")
 		if call, refused := strings.CutSuffix(line, dcs.ErrConflict.Error()); refused {
 			if _, call, _ = strings.Cut(strings.TrimSpace(call), " "); lines != nil {

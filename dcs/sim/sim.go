@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -22,7 +23,12 @@ var (
 // Simulation defines a program and the invariants that it must satisfy under faults. Program and at
 // least one of Always and Eventually are required. All other fields have defaults.
 type Simulation struct {
-	Program Program
+	// Program is the production code that runs on each node. It gets its store, clocks and other
+	// dependencies from env. It must return soon after ctx is done, and wait for its goroutines.
+	//
+	// If it returns an error, it is restarted a second later, as by a service manager. If it returns
+	// nil, it has finished and is restarted only after a crash.
+	Program func(ctx context.Context, env *Env) error
 
 	// Always is called after each event. It returns an error if an invariant is violated, or one
 	// that wraps [ErrInconclusive] if it cannot decide.

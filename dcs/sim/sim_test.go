@@ -77,7 +77,7 @@ func TestSeedsAreDeterministic(t *testing.T) {
 func TestNondeterminismIsReported(t *testing.T) {
 	ask := func(env *Env, key string) { _, _ = env.Store.Get(context.Background(), key) }
 	for name, tc := range map[string]struct {
-		program Program
+		program func(context.Context, *Env) error
 		want    []string
 	}{
 		"package time": {func(ctx context.Context, env *Env) error {
@@ -133,11 +133,11 @@ func TestMessages(t *testing.T) {
 				asked, cancel := env.Clock.WithTimeout(ctx, time.Second)
 				answer, err := env.Send(asked, []string{"b", "c"}[n%2], []byte(strconv.Itoa(n)))
 				cancel()
-				remote := (*RemoteError)(nil)
+				fromHandler := err != nil && !errors.Is(err, dcs.ErrAmbiguous) && !errors.Is(err, dcs.ErrUnavailable)
 				switch {
 				case err == nil && string(answer) == "done "+strconv.Itoa(n):
 					env.Record(sent{n, "heard"})
-				case errors.As(err, &remote) && n%10 == 0:
+				case fromHandler && n%10 == 0:
 					env.Record(sent{n, "refused by the handler"})
 				case errors.Is(err, dcs.ErrAmbiguous):
 					env.Record(sent{n, "unknown"})

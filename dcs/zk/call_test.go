@@ -205,9 +205,9 @@ func TestUnreachableServer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := open(t, zk.Config{Servers: []string{address}, Lookup: func(context.Context, string) ([]string, error) {
+			s := open(t, zk.Config{Servers: []string{address}}.WithLookup(func(context.Context, string) ([]string, error) {
 				return nil, errors.New("no such host")
-			}})
+			}))
 			ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 			defer cancel()
 			_, err := dcs.Put(ctx, s, "/k", nil)

@@ -18,6 +18,11 @@ const (
 	// maxPacket is ZooKeeper's default packet size limit (jute.maxbuffer). The server drops the
 	// connection of a client that exceeds it.
 	maxPacket = 1<<20 - 1
+	// lengthPrefix is the size of the length that precedes each packet.
+	lengthPrefix = 4
+	// maxSessionResponse is the size of a session's receive buffer. A session's connection reads no
+	// values, and this is enough for the response to a transaction with about 1,600 writes.
+	maxSessionResponse = 128 << 10
 )
 
 // commit applies a validated transaction optimistically. It reads the keys, evaluates the guards,
@@ -32,6 +37,9 @@ func (s *Store) commit(ctx context.Context, l *link, c call, txn dcs.Txn) (dcs.R
 		p := s.plan(txn, seen)
 		if size := p.size(); size > maxPacket {
 			return 0, fmt.Errorf("%s %s: transaction of %d bytes exceeds ZooKeeper's limit of %d: %w", c.name, c.object, size, maxPacket, dcs.ErrInvalid)
+		}
+		if l.keep && p.responseSize() > maxSessionResponse {
+			return 0, fmt.Errorf("%s %s: too many operations for one transaction in a session: %w", c.name, c.object, dcs.ErrInvalid)
 		}
 		// Do not send anything if the caller has canceled in the meantime.
 		if err := c.beforeSending(ctx, s.ctx); err != nil {

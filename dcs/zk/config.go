@@ -18,9 +18,9 @@ import (
 	"github.com/pghad/pghad/dcs/internal/recovery"
 )
 
-// DefaultDialTimeout is the default timeout for one connection attempt to one member. It is short
+// defaultDialTimeout is the default timeout for one connection attempt to one member. It is short
 // enough that a renewal can skip an unresponsive member and try another.
-const DefaultDialTimeout = time.Second
+const defaultDialTimeout = time.Second
 
 // Config configures a Store.
 type Config struct {
@@ -51,10 +51,10 @@ type Config struct {
 	// user, or to everyone if there is no user.
 	ACL []zk.ACL
 	// DialTimeout limits one connection attempt to one member, including the TLS and ZooKeeper
-	// handshakes. The default is DefaultDialTimeout.
+	// handshakes. The default is 1 s.
 	DialTimeout time.Duration
-	// Lookup resolves a host name. The default is the system resolver.
-	Lookup func(ctx context.Context, host string) ([]string, error)
+	// lookup resolves a host name. The default is the system resolver.
+	lookup func(ctx context.Context, host string) ([]string, error)
 	// Clock times sessions and reconnection attempts. The default is the real clock.
 	Clock clock.Clock
 	// Logger records watch disconnections and reconnections, and lost sessions. If it is nil, logs
@@ -111,10 +111,10 @@ func (c *Config) defaults() {
 		}
 	}
 	if c.DialTimeout == 0 {
-		c.DialTimeout = DefaultDialTimeout
+		c.DialTimeout = defaultDialTimeout
 	}
-	if c.Lookup == nil {
-		c.Lookup = net.DefaultResolver.LookupHost
+	if c.lookup == nil {
+		c.lookup = recovery.LookupHost
 	}
 	if c.Clock == nil {
 		c.Clock = clock.New()

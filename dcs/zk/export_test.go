@@ -1,6 +1,9 @@
 package zk
 
-import "strings"
+import (
+	"context"
+	"strings"
+)
 
 // Classify exposes classify to tests.
 var Classify = classify
@@ -34,4 +37,10 @@ func KeyAt(root, path string) (string, bool) {
 		}
 	}
 	return f.keyOf(names[len(names)-1])
+}
+
+// WithLookup returns a copy of c that resolves host names with lookup.
+func (c Config) WithLookup(lookup func(context.Context, string) ([]string, error)) Config {
+	c.lookup = lookup
+	return c
 }

@@ -98,7 +98,7 @@ func (h *hosts) resolve(ctx context.Context) error {
 		}
 		addresses := []string{host}
 		if net.ParseIP(host) == nil {
-			if addresses, err = h.cfg.Lookup(ctx, host); err != nil {
+			if addresses, err = h.cfg.lookup(ctx, host); err != nil {
 				errs = append(errs, fmt.Errorf("look up %s: %w", host, err))
 				continue
 			}

@@ -30,7 +30,7 @@ func TestHosts(t *testing.T) {
 		addresses := map[string][]string{"one": {"10.0.0.1"}, "two": {"10.0.0.2", "10.0.0.3"}}
 		cfg := Config{
 			Servers: []string{"one:1", "two:2", "gone:3", "10.0.0.9:4", "[::1]:5"},
-			Lookup: func(_ context.Context, host string) ([]string, error) {
+			lookup: func(_ context.Context, host string) ([]string, error) {
 				if found := addresses[host]; found != nil {
 					return found, nil
 				}

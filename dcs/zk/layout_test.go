@@ -41,7 +41,7 @@ func TestForeignNodesAreNotKeys(t *testing.T) {
 	for _, path := range []string{
 		"/k", "/:", "/a/:", "/:a:", "/::a", "/:a:b:c", "/a/:b:c", "/:%6B", "/:%3a", "/:%", "/:%zz", "/:%2F", "/:%FF", "/:%2E%2E",
 		"/%sessions/0x1", "/zookeeper/:k", "/%61/:k", "/a/b/c/:k", "/a:b/:k",
-		"/:" + strings.Repeat("k", dcs.MaxKeyLen),
+		"/:" + strings.Repeat("k", 1024),
 	} {
 		key, ok := zk.KeyAt("", path)
 		require.False(t, ok, "%s was mistaken for key %q", path, key)

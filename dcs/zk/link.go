@@ -64,6 +64,12 @@ func newLink(cfg *Config, timeout time.Duration, keep bool, abandoned target) (*
 	l.mirror = &mirror{link: l}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	started := make(chan struct{})
+	// The client's default is 1.5 MiB for each direction, and it allocates the receive buffer again
+	// for every connection, which for a session means every renewal.
+	maxResponse := 0 // no limit
+	if keep {
+		maxResponse = maxSessionResponse
+	}
 	conn, events, err := zk.Connect(cfg.Servers, timeout,
 		zk.WithHostProvider(hostProvider{l}),
 		zk.WithDialer(func(string, string, time.Duration) (net.Conn, error) {
@@ -73,6 +79,8 @@ func newLink(cfg *Config, timeout time.Duration, keep bool, abandoned target) (*
 		zk.WithEventCallback(l.event),
 		zk.WithLogger(clientLog{cfg.Logger}),
 		zk.WithLogInfo(false),
+		zk.WithMaxBufferSize(maxResponse),
+		zk.WithMaxConnBufferSize(lengthPrefix+maxPacket),
 	)
 	if err != nil {
 		return nil, fmt.Errorf("could not create ZooKeeper client: %w", err)

@@ -183,3 +183,24 @@ func (p *plan) size() int {
 	}
 	return size
 }
+
+// responseSize returns an upper bound for the size of the server's response to the plan.
+func (p *plan) responseSize() int {
+	const (
+		replyHeader = 16
+		header      = 9
+		integer     = 4 // an error code, or the length of a path
+		stat        = 68
+	)
+	size := replyHeader + header
+	for _, op := range p.ops() {
+		size += header + integer
+		switch op := op.(type) {
+		case *zk.SetDataRequest:
+			size += stat
+		case *zk.CreateRequest:
+			size += len(op.Path)
+		}
+	}
+	return size
+}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/pace"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -98,6 +99,11 @@ func (w *watch) follow(ctx context.Context) (opened bool, err error) {
 		}
 		opened = true
 		w.deliverState(kvs)
+		if interval := pace.Interval(len(kvs)); interval > 0 {
+			if err := timectx.Sleep(ctx, w.store.cfg.Clock, interval); err != nil {
+				return opened, err
+			}
+		}
 		select {
 		case <-changed:
 		case <-l.ctx.Done():

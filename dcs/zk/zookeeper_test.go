@@ -388,8 +388,7 @@ func TestNamesAreLookedUpAgain(t *testing.T) {
 	port := func(s *testbed.ZooKeeperServer) string { return s.Address()[strings.LastIndexByte(s.Address(), ':'):] }
 	s := open(t, zk.Config{
 		Servers: []string{"gone.test:1", "old.test" + port(old), "new.test" + port(now)},
-		Lookup:  lookup,
-	})
+	}.WithLookup(lookup))
 	_, err := dcs.Put(t.Context(), s, "/k", []byte("old"))
 	require.NoError(t, err)
 	updates := s.Watch(t.Context(), "/")
@@ -527,4 +526,26 @@ func leftovers() []string {
 		}
 	}
 	return left
+}
+
+// TestSessionBuffers verifies that the buffers of a session's connection fit every transaction that
+// the store accepts.
+func TestSessionBuffers(t *testing.T) {
+	t.Parallel()
+	s := open(t, zk.Config{Servers: []string{testbed.StartZooKeeper(t).Address()}})
+	session, err := s.NewSession(t.Context(), 30*time.Second)
+	require.NoError(t, err)
+	write := func(keys int) error {
+		var txn dcs.Txn
+		for i := range keys {
+			txn.Then = append(txn.Then, dcs.Op{Key: fmt.Sprintf("/a/b/%d", i), Session: session.ID()})
+		}
+		_, err := s.Commit(t.Context(), txn)
+		return err
+	}
+	require.NoError(t, write(1700), "the response to a creation is short")
+	require.NoError(t, write(1500))
+	require.ErrorIs(t, write(1700), dcs.ErrInvalid)
+	_, err = dcs.Create(t.Context(), s, "/a/b/large", make([]byte, zk.MaxPacket-500), session.ID())
+	require.NoError(t, err)
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/outcome"
+	"github.com/pghad/pghad/internal/storeinfo"
 )
 
 // Version identifies one state of an object. A version is never reused. The empty string means that
@@ -134,8 +135,8 @@ type snapshot struct {
 }
 
 var (
-	_ dcs.Store          = (*Store)(nil)
-	_ dcs.HealthReporter = (*Store)(nil)
+	_ dcs.Store                = (*Store)(nil)
+	_ storeinfo.HealthReporter = (*Store)(nil)
 )
 
 // Open returns a Store for cfg.Object. It does not access the object.
@@ -186,15 +187,15 @@ func (s *Store) Commit(ctx context.Context, txn dcs.Txn) (dcs.Revision, error) {
 // lostWriteWarningTime is how long Health keeps reporting a lost write.
 const lostWriteWarningTime = time.Hour
 
-// Health implements dcs.HealthReporter. It warns if the object is close to its size limit, if the
+// Health implements storeinfo.HealthReporter. It warns if the object is close to its size limit, if the
 // object has lost a write, or if this client lacks permission to watch it.
-func (s *Store) Health(ctx context.Context, _ string) (warnings []dcs.Warning, err error) {
+func (s *Store) Health(ctx context.Context, _ string) (warnings []storeinfo.Warning, err error) {
 	size, err := result(s, call{ctx: ctx, op: "check health of", on: s.cfg.Name}, func(st *state) (int, error) { return st.size, nil })
 	if err != nil {
 		return nil, err
 	}
 	if size >= s.cfg.MaxSize*3/4 {
-		warnings = append(warnings, dcs.Warning{Code: "size", Text: fmt.Sprintf(
+		warnings = append(warnings, storeinfo.Warning{Code: "size", Text: fmt.Sprintf(
 			"%s uses %d of %d kB, and writes will fail at the limit; remove any data that does not belong to the cluster", s.cfg.Name, size>>10, s.cfg.MaxSize>>10)})
 	}
 	s.mu.Lock()
@@ -202,11 +203,11 @@ func (s *Store) Health(ctx context.Context, _ string) (warnings []dcs.Warning, e
 	lostWriteAt := s.lostWriteAt
 	s.mu.Unlock()
 	if !lostWriteAt.IsZero() && s.cfg.Clock.Since(lostWriteAt) < lostWriteWarningTime {
-		warnings = append(warnings, dcs.Warning{Code: "lost-write", Text: fmt.Sprintf(
+		warnings = append(warnings, storeinfo.Warning{Code: "lost-write", Text: fmt.Sprintf(
 			"%s lost an acknowledged write: either it was restored from a backup, or it accepts conflicting concurrent writes, which could result in two leaders; test it with pghad check", s.cfg.Name)})
 	}
 	if errors.Is(waitErr, dcs.ErrDenied) {
-		warnings = append(warnings, dcs.Warning{Code: "watch", Text: fmt.Sprintf(
+		warnings = append(warnings, storeinfo.Warning{Code: "watch", Text: fmt.Sprintf(
 			"this node has permission to read %s but not to watch it, so it sees changes up to %s late: %v", s.cfg.Name, s.cfg.Calm, waitErr)})
 	}
 	return warnings, nil

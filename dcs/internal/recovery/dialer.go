@@ -22,6 +22,9 @@ const (
 
 var lookup = net.DefaultResolver.LookupHost // replaced by tests
 
+// LookupHost resolves a host name with the resolver that a Dialer uses.
+func LookupHost(ctx context.Context, host string) ([]string, error) { return lookup(ctx, host) }
+
 // Dialer opens TCP connections to names with any number of addresses. The zero value is ready, and safe for
 // concurrent use.
 type Dialer struct {

@@ -67,7 +67,7 @@ func testRecovery(t *testing.T, kind string, names ...string) {
 	open := server.Open
 	if kind == testbed.StoreZooKeeper {
 		open = func(ctx context.Context) (dcs.Store, error) {
-			return zk.Open(ctx, zk.Config{Servers: []string{"store.test" + port}, Lookup: lookup})
+			return zk.Open(ctx, zk.Config{Servers: []string{"store.test" + port}})
 		}
 	}
 	for _, name := range names {

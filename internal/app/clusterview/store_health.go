@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/storeinfo"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -21,7 +22,7 @@ import (
 // StoreWarnings returns the problems that the store's servers report, if they support health
 // checks.
 func StoreWarnings(ctx context.Context, cfg *config.Config, store dcs.Store, embedded bool) (warnings []pg.Warning, _ error) {
-	reporter, ok := store.(dcs.HealthReporter)
+	reporter, ok := store.(storeinfo.HealthReporter)
 	if !ok {
 		return nil, nil
 	}
@@ -45,7 +46,7 @@ func StoreWarnings(ctx context.Context, cfg *config.Config, store dcs.Store, emb
 }
 
 // embeddedAdvice replaces the texts that advise flags or tools of an external etcd, by the code of
-// the dcs.Warning. An empty text drops the warning.
+// the storeinfo.Warning. An empty text drops the warning.
 var embeddedAdvice = map[string]string{
 	"full": "the embedded etcd is full (alarm NOSPACE), so failover is not possible until pghad has freed space; " +
 		"if this lasts, run pghad store members, and see the log of the member that leads",
@@ -54,7 +55,7 @@ var embeddedAdvice = map[string]string{
 	"compaction": "", // The first compaction takes place after an hour.
 }
 
-func storeCode(warning dcs.Warning) warn.Code {
+func storeCode(warning storeinfo.Warning) warn.Code {
 	switch {
 	case strings.HasPrefix(warning.Code, "silent "):
 		return warn.StoreMemberDown

@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/storeinfo"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -20,10 +21,12 @@ func codesOf(warnings []pg.Warning) []string {
 // ailingStore reports the given warnings.
 type ailingStore struct {
 	dcs.Store
-	warnings []dcs.Warning
+	warnings []storeinfo.Warning
 }
 
-func (s *ailingStore) Health(context.Context, string) ([]dcs.Warning, error) { return s.warnings, nil }
+func (s *ailingStore) Health(context.Context, string) ([]storeinfo.Warning, error) {
+	return s.warnings, nil
+}
 
 func TestStoreWarnings(t *testing.T) {
 	t.Parallel()
@@ -31,7 +34,7 @@ func TestStoreWarnings(t *testing.T) {
 	cfg := &config.Config{Namespace: "service", Cluster: "orders"}
 	store := &ailingStore{}
 	for _, code := range []string{"full", "size", "compaction", "corrupt", "silent x"} {
-		store.warnings = append(store.warnings, dcs.Warning{Code: code, Text: original})
+		store.warnings = append(store.warnings, storeinfo.Warning{Code: code, Text: original})
 	}
 	external, err := StoreWarnings(t.Context(), cfg, store, false)
 	require.NoError(t, err)

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/object"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
@@ -92,13 +93,13 @@ func checkBucket(ctx context.Context, cfg *config.Config, store dcs.Store, creat
 	switch err := bucket.Check(ctx); {
 	case err == nil:
 		return nil, nil
-	case errors.Is(err, s3.ErrVersions):
+	case errors.Is(err, object.ErrVersions):
 		warning := cfg.Remark(key, err.Error()+"; use a bucket without versioning or, on Amazon S3, a lifecycle rule that removes noncurrent versions after one day")
 		if cfg.DCS.Endpoints == nil || created {
 			return []config.Problem{warning}, nil
 		}
 		return nil, cfg.Problem(key, warning.Sentence)
-	case errors.Is(err, s3.ErrUnconditional), errors.Is(err, s3.ErrNotAtomic), errors.Is(err, s3.ErrTooFew) && !created:
+	case errors.Is(err, object.ErrUnconditional), errors.Is(err, object.ErrNotAtomic), errors.Is(err, object.ErrTooFew) && !created:
 		return nil, cfg.Problem(key, err.Error())
 	default:
 		return []config.Problem{cfg.Remark(key, "could not test whether the bucket is suitable as a store: "+err.Error())}, nil

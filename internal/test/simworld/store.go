@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/internal/leasing"
 )
 
 // store is an agent's connection to the simulated store. Each call has three steps: the request
@@ -318,7 +318,7 @@ func txnName(txn dcs.Txn) string {
 	return strings.Join(names, " ")
 }
 
-func isTwin(key string) bool { return strings.HasSuffix(key, lock.TwinSuffix) }
+func isTwin(key string) bool { return strings.HasSuffix(key, leasing.TwinSuffix) }
 
 func (s *store) NewSession(ctx context.Context, ttl time.Duration) (dcs.Session, error) {
 	var granted dcs.Session

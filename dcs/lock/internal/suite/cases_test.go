@@ -329,7 +329,7 @@ func lockKeyDeletedUnnoticed(b *lockBench) {
 	for _, l := range []*lock.Locker{a, other} {
 		_ = b.requireHeld(l)
 	}
-	require.Equal(t, b.key+lock.TwinSuffix, b.requireHeld(other).Holder.Key)
+	require.Equal(t, b.key+leasing.TwinSuffix, b.requireHeld(other).Holder.Key)
 	holder, err := other.Holder(b.ctx, b.key)
 	require.NoError(t, err)
 	require.Equal(t, held.Session(), holder.Session)
@@ -369,9 +369,9 @@ func lockTwinDeleted(b *lockBench) {
 	a, _ := b.node(longTTL)
 	other, _ := b.node(longTTL)
 	lease := b.acquire(a, "a")
-	b.deleteKey(b.key + lock.TwinSuffix)
+	b.deleteKey(b.key + leasing.TwinSuffix)
 	b.until("the companion key is restored", func() bool {
-		kv, exists := b.read(b.key + lock.TwinSuffix)
+		kv, exists := b.read(b.key + leasing.TwinSuffix)
 		return exists && kv.Session == lease.Session()
 	})
 	b.renewed(lease, 2)
@@ -380,7 +380,7 @@ func lockTwinDeleted(b *lockBench) {
 	_ = b.requireHeld(other)
 	require.ErrorIs(t, b.ended(lease), lock.ErrLockLost)
 	require.NoError(t, lease.Release(b.ctx))
-	b.gone(b.key + lock.TwinSuffix)
+	b.gone(b.key + leasing.TwinSuffix)
 	require.NoError(t, b.acquire(other, "b").Check())
 }
 
@@ -392,7 +392,7 @@ func lockReleaseAfterLoss(b *lockBench) {
 	other, _ := b.node(longTTL)
 	lost := b.acquire(a, "a")
 	b.deleteKey(b.key)
-	b.deleteKey(b.key + lock.TwinSuffix)
+	b.deleteKey(b.key + leasing.TwinSuffix)
 	next := b.acquire(other, "b")
 	require.NoError(t, lost.Check(), "the holder cannot have noticed yet")
 	require.NoError(t, lost.Release(b.ctx))
@@ -666,7 +666,7 @@ func lockBadInput(b *lockBench) {
 }
 
 func longKey(begin string) string {
-	return begin + strings.Repeat("k", dcs.MaxKeyLen+1-len(begin))
+	return begin + strings.Repeat("k", 1025-len(begin))
 }
 
 // lockStoreClosed closes the store while a Locker is using it.

@@ -420,7 +420,7 @@ func TestLockerKeyDeletedByOperator(t *testing.T) {
 			held := (*lock.HeldError)(nil)
 			require.ErrorAs(t, err, &held)
 			if l == b {
-				require.Equal(t, lockKey+lock.TwinSuffix, held.Holder.Key)
+				require.Equal(t, lockKey+leasing.TwinSuffix, held.Holder.Key)
 				require.Equal(t, lost.Session(), held.Holder.Session)
 			}
 		}
@@ -435,7 +435,7 @@ func TestLockerKeyDeletedByOperator(t *testing.T) {
 		require.NoError(t, err)
 		require.Equal(t, lost.Session(), holder.Session)
 		require.NoError(t, lost.Release(background))
-		require.False(t, w.exists(lockKey+lock.TwinSuffix))
+		require.False(t, w.exists(lockKey+leasing.TwinSuffix))
 		next, err := b.TryAcquire(background, lockKey, nil)
 		require.NoError(t, err)
 
@@ -966,9 +966,9 @@ func TestLockerHealthCheck(t *testing.T) {
 func TestLockerCost(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct{ locks, takes, proofs, refused int }{
-		{1, memory.DefaultMaxTxn, 1, 0},
-		{memory.DefaultMaxTxn, memory.DefaultMaxTxn, 1, 0}, // the companion keys do not fit
-		{600, memory.DefaultMaxTxn, 5, 0},
+		{1, memoryMaxTxn, 1, 0},
+		{memoryMaxTxn, memoryMaxTxn, 1, 0}, // the companion keys do not fit
+		{600, memoryMaxTxn, 5, 0},
 		{60, 32, 2, 2}, // the store rejects 120 guards, then 60
 	} {
 		t.Run(fmt.Sprintf("%d locks", tc.locks), func(t *testing.T) {
@@ -1372,10 +1372,13 @@ func TestLockerReleasesUnheldLocks(t *testing.T) {
 		leasing.LockerOf(l).ReleaseUnheld(listed, "/exempt")
 		time.Sleep(time.Minute)
 		assert.False(t, w.exists("/released"))
-		assert.False(t, w.exists("/released"+lock.TwinSuffix))
+		assert.False(t, w.exists("/released"+leasing.TwinSuffix))
 		for _, key := range []string{"/held", "/exempt", "/other", "/record"} {
 			assert.True(t, w.exists(key), key)
 		}
 		require.NoError(t, leases["/held"].Check())
 	})
 }
+
+// memoryMaxTxn is the default of memory.Config.MaxTxn.
+const memoryMaxTxn = 128

@@ -156,7 +156,7 @@ func TestEvents(t *testing.T) {
 		w := newLockWorld(t)
 		var (
 			log    bytes.Buffer
-			events []lock.EventKind
+			events []string
 		)
 		a, faulty := w.node("a", func(cfg *lock.LockerConfig) {
 			cfg.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelInfo}))
@@ -182,7 +182,7 @@ func TestEvents(t *testing.T) {
 		require.Equal(t, 1, strings.Count(log.String(), "store is available again"), log.String())
 		require.NoError(t, lease.Release(background))
 		require.NoError(t, <-done)
-		require.Equal(t, []lock.EventKind{lock.EventStoreAway, lock.EventStoreBack, lock.EventWaiting, lock.EventAcquired, lock.EventEnded}, events)
+		require.Equal(t, []string{"store-away", "store-back", "waiting", "acquired", "ended"}, events)
 	})
 }
 

@@ -72,7 +72,7 @@ func TestLockerWaitsForPreviousWork(t *testing.T) {
 			f.SetRule(nil)
 		}},
 		{"KeysDeleted", func(w *lockWorld, _ *storefault.Store, _ *lock.Lease) {
-			_, err := w.admin.Commit(background, dcs.Txn{Then: []dcs.Op{{Key: lockKey, Delete: true}, {Key: lockKey + lock.TwinSuffix, Delete: true}}})
+			_, err := w.admin.Commit(background, dcs.Txn{Then: []dcs.Op{{Key: lockKey, Delete: true}, {Key: lockKey + leasing.TwinSuffix, Delete: true}}})
 			require.NoError(w.t, err)
 		}},
 	} {

@@ -114,3 +114,8 @@ func (m *Memory) Expire(_ context.Context, id dcs.SessionID) error {
 	}
 	return nil
 }
+
+// Misdirect implements Gateway.
+func (m *Memory) Misdirect(client string, mishap Mishap) <-chan struct{} {
+	return m.Link(client).Misdirect(mishap)
+}

@@ -1,4 +1,4 @@
-package memory_test
+package dcstest_test
 
 import (
 	"testing"
@@ -9,7 +9,10 @@ import (
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
-func TestConformance(t *testing.T) {
+// memoryMaxTxn is the default of memory.Config.MaxTxn.
+const memoryMaxTxn = 128
+
+func TestMemoryConformance(t *testing.T) {
 	t.Parallel()
 	for name, cfg := range map[string]memory.Config{
 		"default":                {},
@@ -18,14 +21,14 @@ func TestConformance(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := dcstest.MemoryHarness(cfg)
-			h.Traits.MaxTxnKeys = memory.DefaultMaxTxn
+			h.Traits.MaxTxnKeys = memoryMaxTxn
 			h.Lock = lockertest.Contend
 			dcstest.Run(t, h)
 		})
 	}
 }
 
-func TestConformanceOutsideABubble(t *testing.T) {
+func TestMemoryConformanceOutsideABubble(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	h := dcstest.MemoryHarness(memory.Config{})
