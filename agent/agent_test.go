@@ -19,6 +19,7 @@ import (
 
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
@@ -105,7 +106,7 @@ func TestExtensions(t *testing.T) {
 		require.True(t, traced, method)
 	}
 	await(func(*ha.NodeStatus) bool {
-		view, why, err := Inspect(ctx, Target{Store: store, Cluster: "orders"})
+		view, why, err := admin.Inspect(ctx, admin.Target{Store: store, Cluster: "orders"})
 		require.NoError(t, err)
 		return view.Leader == "a" && why.Verdict.Code == "accepting"
 	})

@@ -8,14 +8,8 @@
 //
 // Use [Main] if the agent is the whole program, and [Run] if the program has its own command line.
 //
-// # Fleet tools
-//
-// [Open] opens the store of a configuration file, [Clusters] lists the clusters in it, and [Inspect] and
-// [WaitHealthy] report their state. None of them needs a running node in the program. To test such a tool
-// without a network, use a Fixture of ha/hatest:
-//
-//	f := hatest.NewFixture(hatest.FixtureConfig{})
-//	target := agent.Target{Store: f.Store.Client("tool"), Cluster: "fixture", Clock: f.Clock}
+// To list, inspect or watch clusters, use package ha/admin, which does not link the daemon; see
+// docs/fleets.md. [Open] supplies it with the store of a configuration file.
 //
 // # Child processes
 //

@@ -7,7 +7,23 @@ import (
 // Verdict summarizes whether clients can write. Text is the headline, and Details explain what the
 // cluster is waiting for and what the operator should know. The JSON format is stable.
 type Verdict struct {
-	// Code is [Accepting] if clients can write, and otherwise another constant of its group.
+	// Code is [Accepting] if clients can write, and otherwise one of these values:
+	//
+	//	stalled      commits block because too few quorum members are streaming
+	//	full         the leader's disk is full, so writes that need space fail
+	//	refusing     the leader refuses writes because of a limit that every node has
+	//	unreachable  the leader's server is unreachable from its replicas or its agent
+	//	closed       the leader does not accept connections yet
+	//	unreported   it is not known whether the leader accepts connections
+	//	switching    the leader is stopping for a switchover, or has handed over
+	//	won          an election has a winner that is not the leader yet
+	//	electing     an election is waiting for votes
+	//	nobody       there is no leader and no election in progress
+	//	restored     the store is stale: nodes have seen newer records
+	//	disagree     the records contradict each other
+	//	unreadable   some records cannot be decoded
+	//	missing      the cluster does not exist
+	//	standby      a standby cluster, which accepts only reads
 	Code string `json:"code"`
 	// Text never quotes another program, because the REST API shows it without a login.
 	Text string `json:"text"`
@@ -16,25 +32,8 @@ type Verdict struct {
 	Details []string `json:"details"`
 }
 
-// The values of [Verdict.Code].
-const (
-	Accepting   = "accepting"   // the leader accepts connections
-	Stalled     = "stalled"     // commits block because too few quorum members are streaming
-	Full        = "full"        // the leader's disk is full, so writes that need space fail
-	Refusing    = "refusing"    // the leader refuses writes because of a limit that every node has
-	Unreachable = "unreachable" // the leader's server is unreachable from its replicas or its agent
-	Closed      = "closed"      // the leader does not accept connections yet
-	Unreported  = "unreported"  // it is not known whether the leader accepts connections
-	Switching   = "switching"   // the leader is stopping for a switchover, or has handed over
-	Won         = "won"         // an election has a winner that is not the leader yet
-	Electing    = "electing"    // an election is waiting for votes
-	Leaderless  = "nobody"      // there is no leader and no election in progress
-	Restored    = "restored"    // the store is stale: nodes have seen newer records
-	Disagree    = "disagree"    // the records contradict each other
-	Unreadable  = "unreadable"  // some records cannot be decoded
-	Missing     = "missing"     // the cluster does not exist
-	Standby     = "standby"     // a standby cluster, which accepts only reads
-)
+// Accepting is the [Verdict.Code] of a cluster to which clients can write.
+const Accepting = "accepting"
 
 // Health describes the fault tolerance of a cluster. The JSON format is stable.
 type Health struct {

@@ -1,5 +1,5 @@
-// Package view defines the results of agent.Inspect, which are also the JSON of "pghad list" and "pghad why".
-// Start with [View], [Verdict] and [Health].
+// Package view defines the results of Inspect and Watch in package ha/admin, which are also the JSON of
+// "pghad list" and "pghad why". Start with [View], [Verdict] and [Health].
 //
 // Each node reports its own state at its own time, so a view is for monitoring and for waiting. Never use it
 // to decide which server may accept writes.

@@ -3,12 +3,11 @@ package clusterstate
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/stored"
 )
 
 // StandbyCluster is the Verdict code of a standby cluster.
-const StandbyCluster = view.Standby
+const StandbyCluster = "standby"
 
 // StandbyClusterVerdict returns the verdict for a standby cluster, which is read-only by design.
 func StandbyClusterVerdict(now stored.Cluster) Verdict {

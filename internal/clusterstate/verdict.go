@@ -25,20 +25,20 @@ type (
 // Verdict codes; see package view.
 const (
 	Accepting   = view.Accepting
-	Stalled     = view.Stalled
-	Full        = view.Full
-	Refusing    = view.Refusing
-	Unreachable = view.Unreachable
-	Closed      = view.Closed
-	Unreported  = view.Unreported
-	Switching   = view.Switching
-	Won         = view.Won
-	Electing    = view.Electing
-	Leaderless  = view.Leaderless
-	Restored    = view.Restored
-	Disagree    = view.Disagree
-	Unreadable  = view.Unreadable
-	Missing     = view.Missing
+	Stalled     = "stalled"
+	Full        = "full"
+	Refusing    = "refusing"
+	Unreachable = "unreachable"
+	Closed      = "closed"
+	Unreported  = "unreported"
+	Switching   = "switching"
+	Won         = "won"
+	Electing    = "electing"
+	Leaderless  = "nobody"
+	Restored    = "restored"
+	Disagree    = "disagree"
+	Unreadable  = "unreadable"
+	Missing     = "missing"
 )
 
 // recovery is the record.Progress.How value of a server in crash recovery.

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/configkey"
 )
 
 // Exit codes.
@@ -73,5 +74,5 @@ func report(w io.Writer, err error) {
 		fmt.Fprintln(w, clusterstate.Printable(problem.Error()))
 		return
 	}
-	fmt.Fprintln(w, "pghad: "+clusterstate.Printable(config.InKeys(strings.TrimSpace(err.Error()))))
+	fmt.Fprintln(w, "pghad: "+clusterstate.Printable(configkey.InKeys(strings.TrimSpace(err.Error()))))
 }

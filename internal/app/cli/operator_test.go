@@ -18,8 +18,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/cli"
-	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/records"
@@ -523,7 +523,7 @@ func TestWhy(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("cluster: orders\ndcs: {endpoints: [\""+s.address+"\"]}\n"), 0o600))
 	got = pghad(t.Context(), "why", "-c", file, "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
-	var explanation clusterview.Explanation
+	var explanation view.Explanation
 	require.NoError(t, json.Unmarshal([]byte(got.out), &explanation))
 	require.Equal(t, clusterstate.Leaderless, explanation.Verdict.Code)
 }

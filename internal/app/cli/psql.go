@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -118,7 +119,7 @@ func (a *app) runPsql(binDir string, s servers, args []string, more ...string) e
 	if binDir != "" {
 		dir, err := pgctl.ResolveBinDir(binDir, 0)
 		if err != nil {
-			return errors.New(config.InKeys(err.Error()))
+			return errors.New(configkey.InKeys(err.Error()))
 		}
 		program = filepath.Join(dir, program)
 	}

@@ -12,13 +12,13 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -130,7 +130,7 @@ func (a *app) finishReplacement(ctx context.Context, flags replaceFlags, command
 	}
 	g := records.Generation.Value
 	// A node deletes all of its retained data at once, including what the other command's --undo needs.
-	if other, found := clusterview.UnfinishedByOther(g, command); found && !flags.all {
+	if other, found := inspect.UnfinishedByOther(g, command); found && !flags.all {
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("nothing was deleted, because that would include the data from before %s (%s), which is not from pghad %s; "+
 			"if you no longer need any of the retained data, run pghad %[3]s --finish --all", other.At, other.What, command)}
 	}
@@ -170,7 +170,7 @@ func (a *app) finishReplacement(ctx context.Context, flags replaceFlags, command
 
 // describeDeletion returns a line for each replacement whose previous data --finish deletes.
 func describeDeletion(newest stored.Generation) (lines []string) {
-	for _, g := range append([]stored.Generation{newest}, clusterview.UnfinishedBefore(newest)...) {
+	for _, g := range append([]stored.Generation{newest}, inspect.UnfinishedBefore(newest)...) {
 		line := fmt.Sprintf("%s (%s)", g.At, g.What)
 		rolledBack := newest.Major < g.Major
 		if g.Cause == record.GenerationUpgraded && !rolledBack {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 )
 
 func (a *app) why() *cobra.Command {
@@ -24,7 +25,7 @@ checks that the PostgreSQL servers respond. The exit code only indicates whether
 store could be read and the named cluster exists. Scripts should check "verdict" in the
 output of -o json.`,
 		show: func(namespace, cluster string, reading clusterstate.Reading) (any, func(io.Writer) error) {
-			explanation := clusterview.Explain(namespace, cluster, reading)
+			explanation := inspect.Explain(namespace, cluster, reading)
 			return explanation, func(w io.Writer) error { return clusterview.WriteExplanation(w, explanation) }
 		},
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -37,6 +38,6 @@ func FuzzRecords(f *testing.F) {
 		_, err := json.Marshal(view)
 		require.NoError(t, err)
 		require.NoError(t, clusterview.WriteTable(io.Discard, view))
-		require.NoError(t, clusterview.WriteExplanation(io.Discard, clusterview.Explain("service", "test", records)))
+		require.NoError(t, clusterview.WriteExplanation(io.Discard, inspect.Explain("service", "test", records)))
 	})
 }

@@ -7,7 +7,9 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
@@ -33,7 +35,7 @@ type HistoryTerm struct {
 	SwitchLSN pg.LSN       `json:"switch_lsn"`
 	Cause     string       `json:"cause"`  // a stored.Cause; "" if an older version wrote the entry
 	Loss      *HistoryLoss `json:"loss"`   // null if no acknowledged commit can have been lost
-	Report    *Report      `json:"report"` // null if there was no election or its report has been dropped
+	Report    *view.Report `json:"report"` // null if there was no election or its report has been dropped
 	// Replacement is the record.GenerationCause of a term that started with a data replacement, if
 	// it is still known.
 	Replacement string `json:"replacement,omitempty"`
@@ -62,7 +64,7 @@ type HistoryLoss struct {
 // BuildHistory creates a History from the records.
 func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 	history := History{Namespace: namespace, Cluster: cluster, Terms: []HistoryTerm{}}
-	history.Problems, _ = problems(records)
+	history.Problems, _ = inspect.Problems(records)
 	replacements := map[uint64]record.GenerationCause{}
 	for _, g := range records.Generation.Value.Chain() {
 		replacements[g.Term] = g.Cause
@@ -70,7 +72,7 @@ func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 	for i, t := range records.History.Value {
 		term := HistoryTerm{
 			ID: t.ID, Since: t.At, Primary: t.Primary, Timeline: t.Timeline, Parent: t.Parent, SwitchLSN: t.SwitchAt,
-			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: buildReport(t.Report),
+			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: inspect.Report(t.Report),
 			LostSlots: strings.Fields(strings.ReplaceAll(t.LostSlots, ",", "")),
 		}
 		if t.Cause == stored.CauseFailover || t.Cause == stored.CauseOperator {
@@ -112,22 +114,6 @@ func buildLoss(l *record.Loss) *HistoryLoss {
 	}
 	for _, m := range l.Doubtful {
 		built.Doubtful = append(built.Doubtful, m.Node)
-	}
-	return built
-}
-
-func buildReport(r *record.Report) *Report {
-	if r == nil {
-		return nil
-	}
-	built := &Report{
-		Opened: r.Opened, Manager: r.Manager, Cause: r.Cause, Why: r.Why, Choice: r.Choice, Because: r.Because,
-		Needed: r.Needed, By: r.By, Ballots: []Ballot{},
-	}
-	for _, b := range r.Ballots {
-		built.Ballots = append(built.Ballots, Ballot{
-			Node: b.Member.Node, Timeline: b.Position.Timeline, LSN: b.Position.LSN, Priority: b.Priority, Verdict: b.Verdict,
-		})
 	}
 	return built
 }
@@ -203,7 +189,7 @@ func lossText(l HistoryLoss) string {
 }
 
 // writeReport writes the report of an election that had a winner.
-func writeReport(text *strings.Builder, r Report) {
+func writeReport(text *strings.Builder, r view.Report) {
 	rows := [][]string{
 		{"started", fmt.Sprintf("%s by %s", cmp.Or(r.Opened, "at an unknown time"), cmp.Or(r.Manager, "an unknown node"))},
 		{"reason", fmt.Sprintf("%s (%s)", cmp.Or(oneLine(r.Why), "not recorded"), cmp.Or(r.Cause, "unknown"))},

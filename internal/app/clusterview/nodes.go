@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 )
 
 // column is a column of the node table. It is omitted if it is empty for all nodes.
@@ -87,7 +89,7 @@ func tableWidth(columns []column) int {
 // nodeColumns returns the columns that have a value for at least one node.
 func nodeColumns(v View) []column {
 	var columns []column
-	add := func(title, noteLabel string, cell func(*Node) string) {
+	add := func(title, noteLabel string, cell func(*view.Node) string) {
 		c := column{title: title, noteLabel: noteLabel, cells: make([]string, len(v.Nodes))}
 		for i := range v.Nodes {
 			c.cells[i] = cell(&v.Nodes[i])
@@ -96,14 +98,14 @@ func nodeColumns(v View) []column {
 			columns = append(columns, c)
 		}
 	}
-	add("NODE", "", func(n *Node) string { return n.Name })
-	add("HOST", "host", func(n *Node) string { return strings.TrimSuffix(n.Host, v.defaultPortSuffix()) })
-	add("ZONE", "zone", func(n *Node) string { return n.Zone })
+	add("NODE", "", func(n *view.Node) string { return n.Name })
+	add("HOST", "host", func(n *view.Node) string { return strings.TrimSuffix(n.Host, v.defaultPortSuffix()) })
+	add("ZONE", "zone", func(n *view.Node) string { return n.Zone })
 	add("ROLE", "", v.roleText)
-	add("STATE", "", func(n *Node) string { return n.State })
-	add("TIMELINE", "", func(n *Node) string { return number(uint64(n.Timeline)) })
+	add("STATE", "", func(n *view.Node) string { return n.State })
+	add("TIMELINE", "", func(n *view.Node) string { return number(uint64(n.Timeline)) })
 	add("LAG", "", lagText)
-	add("RESTART", "", func(n *Node) string {
+	add("RESTART", "", func(n *view.Node) string {
 		switch {
 		case n.Restart != nil:
 			return "scheduled"
@@ -112,9 +114,9 @@ func nodeColumns(v View) []column {
 		}
 		return ""
 	})
-	add("VERSION", "PostgreSQL version", func(n *Node) string { return serverVersion(n.ServerVersion) })
-	add("PGHAD", "pghad version", func(n *Node) string {
-		differs := func(other Node) bool { return other.Present && other.Version != n.Version }
+	add("VERSION", "PostgreSQL version", func(n *view.Node) string { return serverVersion(n.ServerVersion) })
+	add("PGHAD", "pghad version", func(n *view.Node) string {
+		differs := func(other view.Node) bool { return other.Present && other.Version != n.Version }
 		if n.Present && slices.ContainsFunc(v.Nodes, differs) {
 			return n.Version
 		}
@@ -136,20 +138,20 @@ func (v View) defaultPortSuffix() string {
 
 // roleText returns the role as Patroni would show it. For a replica, the role indicates whether
 // commits wait for it.
-func (v View) roleText(n *Node) string {
+func (v View) roleText(n *view.Node) string {
 	waited := v.Quorum != nil && v.Quorum.K > 0
 	switch {
 	case n.Leader:
 		return "leader"
-	case n.Role == Witness:
-		return Witness
-	case n.Role == StandbyLeader:
+	case n.Role == inspect.Witness:
+		return inspect.Witness
+	case n.Role == inspect.StandbyLeader:
 		return "standby leader"
-	case n.Quorum == InQuorumMember && waited && v.Quorum.Mode == string(quorum.ModeSync):
+	case n.Quorum == inspect.InQuorumMember && waited && v.Quorum.Mode == string(quorum.ModeSync):
 		return "sync standby"
-	case n.Quorum == InQuorumMember && waited:
+	case n.Quorum == inspect.InQuorumMember && waited:
 		return "quorum standby"
-	case n.Quorum == InQuorumPrimary && !n.Present:
+	case n.Quorum == inspect.InQuorumPrimary && !n.Present:
 		return "last primary"
 	case !n.Present:
 		return ""
@@ -158,7 +160,7 @@ func (v View) roleText(n *Node) string {
 }
 
 // lagText formats a replica's lag in bytes and in time.
-func lagText(n *Node) string {
+func lagText(n *view.Node) string {
 	if n.Lag == nil {
 		return ""
 	}
@@ -178,9 +180,9 @@ func serverVersion(number int) string {
 }
 
 // tagsText lists the tags that differ from the defaults.
-func tagsText(n *Node) string {
+func tagsText(n *view.Node) string {
 	var tags []string
-	if n.NoFailover && n.Role != Witness {
+	if n.NoFailover && n.Role != inspect.Witness {
 		tags = append(tags, "nofailover")
 	}
 	if n.NoSync {
@@ -191,7 +193,7 @@ func tagsText(n *Node) string {
 	}
 	for _, name := range slices.Sorted(maps.Keys(n.Tags)) {
 		switch {
-		case n.Role == Witness && name == "noloadbalance": // implied, like nofailover
+		case n.Role == inspect.Witness && name == "noloadbalance": // implied, like nofailover
 		case n.Tags[name] == true:
 			tags = append(tags, name)
 		default:
@@ -202,7 +204,7 @@ func tagsText(n *Node) string {
 }
 
 // notes returns the messages about a node that appear below the table.
-func (v View) notes(n *Node) []string {
+func (v View) notes(n *view.Node) []string {
 	var texts []string
 	if why := whyText(n.Why, n.Since, n.Away); why != "" {
 		texts = append(texts, why)
@@ -210,13 +212,13 @@ func (v View) notes(n *Node) []string {
 	if n.Progress != nil {
 		texts = append(texts, clusterstate.ProgressText(*n.Progress))
 	}
-	if n.Quorum == OldIncarnation {
+	if n.Quorum == inspect.OldIncarnation {
 		texts = append(texts, "not in the quorum yet: its data was replaced since it was last a member")
 	}
 	switch {
 	case n.Surplus:
 		texts = append(texts, "not in the quorum, because zone "+n.Zone+" already has as many members as one zone may have")
-	case n.Role != Witness || n.Quorum != NotCounted || !n.Present:
+	case n.Role != inspect.Witness || n.Quorum != inspect.NotCounted || !n.Present:
 	case n.NoSync:
 		texts = append(texts, "receives no WAL, because it has the nosync tag")
 	case v.Quorum != nil: // the role column shows this for a replica

@@ -1,12 +1,9 @@
 package clusterview
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
-	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/clusterstate"
@@ -28,30 +25,6 @@ func InspectEmbeddedStore(ctx context.Context, cfg *config.Config, records store
 		return nil
 	}
 	return EmbeddedStore(embedded.Members(ctx, cfg))
-}
-
-// inspectMembers is like InspectEmbeddedStore, but uses the given client if cfg does not describe
-// the store. It returns nil if that client cannot list the members either.
-func inspectMembers(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) *clusterstate.EmbeddedStore {
-	if len(cfg.DCS.Endpoints) > 0 {
-		return InspectEmbeddedStore(ctx, cfg, records)
-	}
-	client, isEtcd := store.(*etcd.Store)
-	if !isEtcd || !UsesEmbeddedStore(cfg, records) {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request)
-	defer cancel()
-	members, err := client.Members(ctx)
-	found := &clusterstate.EmbeddedStore{Err: err}
-	for _, m := range members {
-		found.Members = append(found.Members, clusterstate.StoreMember{
-			Node:     cmp.Or(m.Name, "a new node"),
-			Votes:    m.Votes,
-			Responds: m.Responds,
-		})
-	}
-	return found
 }
 
 // EmbeddedStore converts the result of embedded.Members.

@@ -9,7 +9,9 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
@@ -109,7 +111,7 @@ func writeHead(text *strings.Builder, v View) {
 	}
 }
 
-func warmLine(nodes []Node) string {
+func warmLine(nodes []view.Node) string {
 	var parts []string
 	for _, n := range nodes {
 		if n.Warm != nil {
@@ -120,11 +122,11 @@ func warmLine(nodes []Node) string {
 }
 
 // protectionLine states whether the running servers protect canceled commits. It returns "" if none runs.
-func protectionLine(nodes []Node) string {
+func protectionLine(nodes []view.Node) string {
 	running := false
 	unprotected := []string(nil)
 	for _, n := range nodes {
-		if n.Present && n.ServerVersion != 0 && n.Role != Witness {
+		if n.Present && n.ServerVersion != 0 && n.Role != inspect.Witness {
 			running = true
 			if !n.ProtectsCommits {
 				unprotected = append(unprotected, n.Name)
@@ -181,7 +183,7 @@ func zonesLine(survives bool) string {
 	return "degraded: the loss of one zone can stop writes or lose commits"
 }
 
-func quorumLine(q *Quorum) string {
+func quorumLine(q *view.Quorum) string {
 	standbys := clusterstate.WaitsFor(quorumConfig(q))
 	if q.AwaitsReplica {
 		standbys = clusterstate.FirstReplica
@@ -193,7 +195,7 @@ func quorumLine(q *Quorum) string {
 	return text
 }
 
-func electionLine(e *Election) string {
+func electionLine(e *view.Election) string {
 	text := electionStatus(e)
 	if e.Reason != "" {
 		text += " (" + e.Reason + ")"
@@ -208,7 +210,7 @@ func electionLine(e *Election) string {
 }
 
 // electionStatus describes the phase of the election and names its winner.
-func electionStatus(e *Election) string {
+func electionStatus(e *view.Election) string {
 	switch stored.Phase(e.Phase) {
 	case stored.PhaseFencing:
 		return "collecting votes"
@@ -220,7 +222,7 @@ func electionStatus(e *Election) string {
 	return e.Phase
 }
 
-func switchoverLine(s *Switchover) string {
+func switchoverLine(s *view.Switchover) string {
 	text := fmt.Sprintf("%s, from %s to %s", s.Phase, switchoverFrom(s), cmp.Or(cmp.Or(s.Target, s.To), "the best candidate"))
 	if s.Due != "" {
 		text += ", at " + s.Due
@@ -241,9 +243,11 @@ func switchoverLine(s *Switchover) string {
 }
 
 // from describes the node that gives up the leadership in the switchover.
-func switchoverFrom(s *Switchover) string { return clusterstate.SwitchoverFrom(s.From, s.Due != "") }
+func switchoverFrom(s *view.Switchover) string {
+	return clusterstate.SwitchoverFrom(s.From, s.Due != "")
+}
 
-func maintenanceLine(m *Maintenance) string {
+func maintenanceLine(m *view.Maintenance) string {
 	if m.Leaving {
 		return fmt.Sprintf("ending; waiting for %s to confirm", cmp.Or(m.Primary, "the primary"))
 	}
@@ -257,7 +261,7 @@ func maintenanceLine(m *Maintenance) string {
 	return text
 }
 
-func quorumConfig(q *Quorum) quorum.Config {
+func quorumConfig(q *view.Quorum) quorum.Config {
 	c := quorum.Config{Primary: quorum.Member(q.Primary), K: q.K, Mode: quorum.Mode(q.Mode), Inherited: q.Inherited}
 	for _, m := range q.Members {
 		c.Members = append(c.Members, quorum.Member(m))
@@ -265,7 +269,7 @@ func quorumConfig(q *Quorum) quorum.Config {
 	return c
 }
 
-func votes(cast []Vote) string {
+func votes(cast []view.Vote) string {
 	if len(cast) == 0 {
 		return "none"
 	}

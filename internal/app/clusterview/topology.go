@@ -5,6 +5,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -14,8 +15,8 @@ func WriteTopology(w io.Writer, v View) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "%s\n", v.Cluster)
 	shown := map[string]bool{}
-	var branch func(node *Node, depth int)
-	branch = func(node *Node, depth int) {
+	var branch func(node *view.Node, depth int)
+	branch = func(node *view.Node, depth int) {
 		shown[node.Name] = true
 		lag := ""
 		if node.Lag != nil {
@@ -47,7 +48,7 @@ func WriteTopology(w io.Writer, v View) error {
 
 // source returns the upstream node of a replica. If the replica reports no upstream but is
 // streaming, source returns the leader.
-func (v View) source(node *Node) string {
+func (v View) source(node *view.Node) string {
 	if node.Upstream != "" || node.State != "streaming" {
 		return node.Upstream
 	}

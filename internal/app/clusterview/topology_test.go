@@ -6,13 +6,14 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 )
 
 func TestTopology(t *testing.T) {
 	t.Parallel()
 	none, some := uint64(0), uint64(4096)
-	view := clusterview.View{Cluster: "orders", Leader: "b", Nodes: []clusterview.Node{
+	view := clusterview.View{Cluster: "orders", Leader: "b", Nodes: []view.Node{
 		{Name: "a", Role: "replica", State: "streaming", Lag: &none},
 		{Name: "b", Leader: true, Role: "primary", State: "running"},
 		{Name: "c", Role: "replica", State: "streaming", Upstream: "a", Lag: &some},

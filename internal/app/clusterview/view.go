@@ -4,6 +4,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/ha/view"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 )
 
 // View adds what only the text output needs.
@@ -16,39 +18,11 @@ type View struct {
 	shortNames *strings.Replacer
 }
 
-//nolint:revive // Package view documents these types.
-type (
-	Quorum         = view.Quorum
-	Member         = view.Member
-	Election       = view.Election
-	Handover       = view.Handover
-	Vote           = view.Vote
-	Switchover     = view.Switchover
-	Maintenance    = view.Maintenance
-	Data           = view.Data
-	Node           = view.Node
-	Explanation    = view.Explanation
-	Lock           = view.Lock
-	Term           = view.Term
-	QuorumDetail   = view.QuorumDetail
-	ElectionDetail = view.ElectionDetail
-	NodeStatus     = view.NodeStatus
-	Report         = view.Report
-	Ballot         = view.Ballot
-)
-
-// StandbyLeader is the role of the node in a standby cluster that streams from the source cluster.
-const StandbyLeader = "standby_leader"
-
-// Witness is the role of a node that stores only WAL. It has that role even while it is down.
-const Witness = "witness"
-
-// Values of Node.Quorum.
-const (
-	InQuorumPrimary = "primary" // the recorded primary
-	InQuorumMember  = "member"
-	// OldIncarnation means that the quorum contains an earlier incarnation of the node. The current
-	// incarnation does not count.
-	OldIncarnation = "former life"
-	NotCounted     = ""
-)
+// Build creates a View from the records.
+func Build(namespace, cluster string, reading clusterstate.Reading) View {
+	return View{
+		View:       inspect.View(namespace, cluster, reading),
+		unverified: reading.Probes.Inconclusive(),
+		shortNames: clusterstate.ShortNames(reading.Cluster),
+	}
+}

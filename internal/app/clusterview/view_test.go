@@ -18,8 +18,10 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
@@ -101,7 +103,7 @@ func TestGolden(t *testing.T) {
 			require.NoError(t, clusterview.WriteTable(&table, view))
 			compare(t, base+".golden.txt", table.Bytes())
 
-			why := clusterview.Explain("service", "orders", read)
+			why := inspect.Explain("service", "orders", read)
 			compareJSON(t, base+".why.json", why)
 			var text bytes.Buffer
 			require.NoError(t, clusterview.WriteExplanation(&text, why))
@@ -144,7 +146,7 @@ func TestEndedCluster(t *testing.T) {
 	require.Equal(t, clusterstate.Unreadable, listed.Verdict.Code)
 	codes, _ := warn.Split(slices.Concat(listed.Health.Warnings, listed.CodedProblems))
 	require.Equal(t, []string{string(warn.NoWrites), string(warn.UnreadableRecord)}, codes)
-	require.Equal(t, listed.Health, clusterview.Explain("service", "orders", read).Health)
+	require.Equal(t, listed.Health, inspect.Explain("service", "orders", read).Health)
 }
 
 // compareJSON skips a case without a JSON file. The existing files together give every field each
@@ -188,7 +190,7 @@ func TestDamagedRecords(t *testing.T) {
 			read := clusterstate.Reading{Cluster: stored.Parse(keys, kvs), At: readAt, MaxLag: 1 << 20}
 			var text bytes.Buffer
 			require.NoError(t, clusterview.WriteTable(&text, clusterview.Build("service", "orders", read)))
-			why := clusterview.Explain("service", "orders", read)
+			why := inspect.Explain("service", "orders", read)
 			require.NotEmpty(t, why.Verdict.Code)
 			require.NoError(t, clusterview.WriteExplanation(&text, why))
 		}
@@ -218,7 +220,7 @@ func compare(t *testing.T, file string, got []byte) {
 
 func TestNode(t *testing.T) {
 	t.Parallel()
-	view := clusterview.View{Nodes: []clusterview.Node{{Name: "a"}, {Name: "b", Leader: true}}}
+	view := clusterview.View{Nodes: []view.Node{{Name: "a"}, {Name: "b", Leader: true}}}
 	node, ok := view.Node("b")
 	require.True(t, ok)
 	require.True(t, node.Leader)

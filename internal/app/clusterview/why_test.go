@@ -5,7 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/inspect"
 )
 
 // TestWhyDuringCatchUp verifies that no operator action is suggested while an election is making
@@ -13,7 +13,7 @@ import (
 // missing WAL from b.
 func TestWhyDuringCatchUp(t *testing.T) {
 	t.Parallel()
-	why := clusterview.Explain("service", "orders", reading(t, "testdata/election-catching-up.records.json"))
+	why := inspect.Explain("service", "orders", reading(t, "testdata/election-catching-up.records.json"))
 	require.Contains(t, why.Election.Why, "0/5FFFF00")
 	require.NotContains(t, why.Election.Why, "nofailover: false")
 }

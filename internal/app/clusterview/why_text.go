@@ -11,11 +11,13 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 )
 
 // WriteExplanation writes the explanation as text, starting with the verdict.
-func WriteExplanation(w io.Writer, e Explanation) error {
+func WriteExplanation(w io.Writer, e view.Explanation) error {
 	var text strings.Builder
 	fmt.Fprintln(&text, e.Verdict.Text)
 	if e.Verdict.Since != "" && e.Verdict.Code != clusterstate.Accepting {
@@ -73,7 +75,7 @@ func columns(text *strings.Builder, rows [][]string) {
 	}
 }
 
-func writeLocks(text *strings.Builder, e Explanation) {
+func writeLocks(text *strings.Builder, e view.Explanation) {
 	heading(text, "locks")
 	var rows [][]string
 	for _, lock := range e.Locks {
@@ -98,7 +100,7 @@ func writeLocks(text *strings.Builder, e Explanation) {
 	columns(text, rows)
 }
 
-func writeQuorumDetail(text *strings.Builder, e Explanation) {
+func writeQuorumDetail(text *strings.Builder, e view.Explanation) {
 	q := e.Quorum
 	heading(text, "quorum")
 	d := []string{q.Primary.Node + "." + q.Primary.Incarnation + " (primary)"}
@@ -140,7 +142,7 @@ func count(n int, what string) string {
 	return fmt.Sprintf("%d %ss", n, what)
 }
 
-func writeElectionDetail(text *strings.Builder, e Explanation) {
+func writeElectionDetail(text *strings.Builder, e view.Explanation) {
 	a := e.Election
 	title := fmt.Sprintf("election %d: %s", a.ID, electionStatus(&a.Election))
 	if a.Manager != "" {
@@ -180,7 +182,7 @@ func writeElectionDetail(text *strings.Builder, e Explanation) {
 }
 
 // statusClause returns a node's status as a clause that can follow a semicolon.
-func statusClause(w NodeStatus) string {
+func statusClause(w view.NodeStatus) string {
 	switch {
 	case !w.Present && !w.Alive:
 		return "node is offline"
@@ -192,7 +194,7 @@ func statusClause(w NodeStatus) string {
 	return "status: " + oneLine(w.Why)
 }
 
-func writeSwitchover(text *strings.Builder, s *Switchover) {
+func writeSwitchover(text *strings.Builder, s *view.Switchover) {
 	if s == nil {
 		heading(text, "switchover: none")
 		return
@@ -238,7 +240,7 @@ var phaseDescriptions = map[record.SwitchoverPhase]string{
 	record.SwitchoverCommitted: "promoting the target; can no longer be rolled back (if the promotion fails, an election follows)",
 }
 
-func writeMaintenance(text *strings.Builder, e Explanation) {
+func writeMaintenance(text *strings.Builder, e view.Explanation) {
 	m := e.Maintenance
 	if m == nil {
 		heading(text, "maintenance: off")
@@ -263,7 +265,7 @@ func writeMaintenance(text *strings.Builder, e Explanation) {
 	columns(text, rows)
 }
 
-func writeNodeStatuses(text *strings.Builder, e Explanation) {
+func writeNodeStatuses(text *strings.Builder, e view.Explanation) {
 	if len(e.Nodes) == 0 {
 		return
 	}
@@ -281,12 +283,12 @@ func writeNodeStatuses(text *strings.Builder, e Explanation) {
 		case e.Verdict.Code == clusterstate.StandbyCluster: // a standby cluster has no quorum
 		case w.Surplus:
 			what = append(what, "not in the quorum (its zone has enough members)")
-		case w.Quorum == NotCounted:
+		case w.Quorum == inspect.NotCounted:
 			what = append(what, "not in the quorum")
-		case w.Quorum == OldIncarnation:
+		case w.Quorum == inspect.OldIncarnation:
 			what = append(what, "not in the quorum yet (data was replaced)")
 		}
-		if w.NoFailover && w.Role != Witness {
+		if w.NoFailover && w.Role != inspect.Witness {
 			what = append(what, "nofailover")
 		}
 		if w.NoSync {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -223,7 +224,7 @@ func (l *loader) checkCommands() {
 func (l *loader) checkSettings() {
 	pg := l.config.Postgres
 	if err := pgctl.CheckSettings(pgctl.Settings{Parameters: pg.Parameters}); err != nil {
-		for problem := range strings.SplitSeq(InKeys(err.Error()), "\n") {
+		for problem := range strings.SplitSeq(configkey.InKeys(err.Error()), "\n") {
 			l.at("postgres.parameters", strings.TrimPrefix(problem, "parameter "))
 		}
 	}

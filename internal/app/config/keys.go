@@ -51,8 +51,7 @@ type Key struct {
 
 	scope        scope
 	witness      witnessUse
-	pgctl        string // the fields of pgctl.Config that the key sets, separated by spaces
-	zeroDisables bool   // the duration may be 0, which disables the feature
+	zeroDisables bool // the duration may be 0, which disables the feature
 	need         requirement
 	split        string // list separator in an environment variable; defaults to ","
 	allowString  bool   // the file may give the list as one string, separated by split
@@ -171,11 +170,11 @@ func bootstrapKeys() []Key {
 			Doc: "enables data checksums in a new cluster",
 		},
 		{
-			Name: "initdb.arguments", scope: local, pgctl: "InitArgs", field: func(c *Config) any { return &c.Initdb.Arguments },
+			Name: "initdb.arguments", scope: local, field: func(c *Config) any { return &c.Initdb.Arguments },
 			Doc: "additional options for initdb, such as --wal-segsize=64 or --locale-provider=icu",
 		},
 		{
-			Name: "initdb.database", scope: bundled, pgctl: "InitSQL", Note: "none",
+			Name: "initdb.database", scope: bundled, Note: "none",
 			field: func(c *Config) any { return &c.Initdb.Database },
 			Doc:   "application database to create in a new cluster",
 		},
@@ -194,7 +193,7 @@ func bootstrapKeys() []Key {
 			Doc:   "command that restores a base backup, or a copy of a stopped server, into the empty directory {dir}; {target} and {value} are replaced with the recovery target; used by bootstrap_from: backup and by pghad restore",
 		},
 		{
-			Name: "backup.restore_command", scope: compared, witness: ignored, pgctl: "Archive.RestoreCommand", Live: true, Note: "the WAL archive is not read",
+			Name: "backup.restore_command", scope: compared, witness: ignored, Live: true, Note: "the WAL archive is not read",
 			field: func(c *Config) any { return &c.Backup.RestoreCommand },
 			Doc:   "restore_command, with %f and %p, for recovery from the backup and for replicas that need WAL that their upstream has removed",
 		},
@@ -323,22 +322,22 @@ func storeKeys() []Key {
 func postgresKeys() []Key {
 	return append(serverKeys(), []Key{
 		{
-			Name: "postgres.superuser", scope: bundled, pgctl: "Superuser", Default: "postgres",
+			Name: "postgres.superuser", scope: bundled, Default: "postgres",
 			field: func(c *Config) any { return &c.Postgres.Superuser },
 			Doc:   "superuser role that pghad uses to connect over the Unix socket",
 		},
 		{
-			Name: "postgres.database", scope: bundled, pgctl: "Database", Default: "postgres",
+			Name: "postgres.database", scope: bundled, Default: "postgres",
 			field: func(c *Config) any { return &c.Postgres.Database },
 			Doc:   "database that pghad connects to",
 		},
 		{
-			Name: "postgres.replication.user", scope: bundled, pgctl: "ReplicationUser", Default: "replicator",
+			Name: "postgres.replication.user", scope: bundled, Default: "replicator",
 			field: func(c *Config) any { return &c.Postgres.Replication.User },
 			Doc:   "role for replication, cloning and rewinding, which must be the same on all nodes",
 		},
 		{
-			Name: "postgres.replication.password", scope: local, pgctl: "ReplicationPassword", Live: true,
+			Name: "postgres.replication.password", scope: local, Live: true,
 			field: func(c *Config) any { return &c.Postgres.Replication.Password },
 			Doc:   "password of the replication role, which must be the same on all nodes; prefer postgres.replication.password_file",
 		},
@@ -348,52 +347,52 @@ func postgresKeys() []Key {
 			Doc:   "file that contains the replication password, reread on reload; to rotate the password, update the replicas first and then the primary, which alters the role",
 		},
 		{
-			Name: "postgres.replication.manage_role", scope: bundled, pgctl: "UnmanagedRole", Default: "true",
+			Name: "postgres.replication.manage_role", scope: bundled, Default: "true",
 			field: func(c *Config) any { return &c.Postgres.Replication.ManageRole },
 			Doc:   "lets pghad create and repair the replication role, including its privileges, password, expiry, connection limit and settings; if false, pghad creates the role in a new cluster and afterwards only reports problems",
 		},
 		{
-			Name: "postgres.replication.limit_by_hba", scope: bundled, witness: ignored, pgctl: "LimitReplication", Default: "false",
+			Name: "postgres.replication.limit_by_hba", scope: bundled, witness: ignored, Default: "false",
 			field: func(c *Config) any { return &c.Postgres.Replication.LimitByHBA },
 			Doc:   "admits the replication role only from the addresses that the replication rules in postgres.hba allow, which must cover every node; pghad migrate sets it",
 		},
 		{
-			Name: "postgres.replication.sslmode", scope: local, pgctl: "RequireSSL SSLMode", Default: "prefer", OneOf: []string{"disable", "allow", "prefer", "require", sslVerifyCA, sslVerifyFull},
+			Name: "postgres.replication.sslmode", scope: local, Default: "prefer", OneOf: []string{"disable", "allow", "prefer", "require", sslVerifyCA, sslVerifyFull},
 			field: func(c *Config) any { return &c.Postgres.Replication.SSLMode },
 			Doc:   "libpq sslmode for connections between nodes; require or stricter also rejects unencrypted replication connections, and needs ssl, ssl_cert_file and ssl_key_file in postgres.parameters",
 		},
 		{
-			Name: "postgres.replication.sslrootcert", scope: local, pgctl: "SSLRootCert",
+			Name: "postgres.replication.sslrootcert", scope: local,
 			field: func(c *Config) any { return &c.Postgres.Replication.SSLRootCert },
 			Doc:   "CA certificates (PEM) for verifying the other nodes",
 		},
 		{
-			Name: "postgres.replication.sslcert", scope: local, pgctl: "SSLCert",
+			Name: "postgres.replication.sslcert", scope: local,
 			field: func(c *Config) any { return &c.Postgres.Replication.SSLCert },
 			Doc:   "client certificate (PEM) for connections to other nodes; if it is set, this node also requires client certificates signed by sslrootcert",
 		},
 		{
-			Name: "postgres.replication.sslkey", scope: local, pgctl: "SSLKey",
+			Name: "postgres.replication.sslkey", scope: local,
 			field: func(c *Config) any { return &c.Postgres.Replication.SSLKey },
 			Doc:   "private key (PEM) for sslcert, which must be owned by the PostgreSQL user and not be readable by others",
 		},
 		{
-			Name: "postgres.parameters", scope: bundled, witness: ignored, pgctl: "Parameters", Cluster: true, Live: true,
+			Name: "postgres.parameters", scope: bundled, witness: ignored, Cluster: true, Live: true,
 			field: func(c *Config) any { return &c.Postgres.Parameters },
 			Doc:   "PostgreSQL parameters, as in postgresql.conf; parameters that pghad manages are rejected, lc_messages is always C, and wal_sender_timeout and wal_receiver_timeout are limited to 4/5 of timing.election_timeout",
 		},
 		{
-			Name: "postgres.defaults", scope: local, witness: ignored, pgctl: "Defaults",
+			Name: "postgres.defaults", scope: local, witness: ignored,
 			field: func(c *Config) any { return &c.Postgres.Defaults },
 			Doc:   "PostgreSQL parameters for this host's size, which pghad init and pghad join write; postgres.parameters and PostgreSQL's own files take precedence",
 		},
 		{
-			Name: "postgres.hba", scope: bundled, witness: ignored, pgctl: "HBA", Cluster: true, Live: true, split: "\n",
+			Name: "postgres.hba", scope: bundled, witness: ignored, Cluster: true, Live: true, split: "\n",
 			field: func(c *Config) any { return &c.Postgres.HBA },
 			Doc:   "pg_hba.conf entries for your clients; if there are none, only pghad can connect",
 		},
 		{
-			Name: "postgres.ident", scope: compared, witness: ignored, pgctl: "Ident", split: "\n",
+			Name: "postgres.ident", scope: compared, witness: ignored, split: "\n",
 			field: func(c *Config) any { return &c.Postgres.Ident },
 			Doc:   "pg_ident.conf entries for use in postgres.hba",
 		},
@@ -410,7 +409,7 @@ func postgresKeys() []Key {
 func commandKeys() []Key {
 	return []Key{
 		{
-			Name: "postgres.commands.start", scope: local, witness: rejected, pgctl: "Commands", Note: "pghad runs PostgreSQL as a child process", split: " ", allowString: true,
+			Name: "postgres.commands.start", scope: local, witness: rejected, Note: "pghad runs PostgreSQL as a child process", split: " ", allowString: true,
 			field: func(c *Config) any { return &c.Postgres.Commands.Start },
 			Doc:   "command that starts PostgreSQL as a system service, such as systemctl start postgresql@15-main; the service must not start automatically",
 		},
@@ -436,17 +435,17 @@ func commandKeys() []Key {
 func managementKeys() []Key {
 	return []Key{
 		{
-			Name: "postgres.monitor_user", scope: bundled, pgctl: "MonitorUser", Note: "postgres.superuser",
+			Name: "postgres.monitor_user", scope: bundled, Note: "postgres.superuser",
 			field: func(c *Config) any { return &c.Postgres.MonitorUser },
 			Doc:   "non-superuser role for pghad's status queries; it is created in a new cluster, and in an existing cluster you must create it with the SQL from pgctl.MonitoringRole",
 		},
 		{
-			Name: "postgres.self_check_timeout", scope: bundled, pgctl: "SelfCheckTimeout", Default: "2s",
+			Name: "postgres.self_check_timeout", scope: bundled, Default: "2s",
 			field: func(c *Config) any { return &c.Postgres.SelfCheckTimeout },
 			Doc:   "timeout for the periodic test write on the primary; a primary that exceeds it is considered unable to write",
 		},
 		{
-			Name: "postgres.protect_commits", scope: bundled, witness: ignored, pgctl: "NoCommitModule", Cluster: true, Live: true, Default: "true",
+			Name: "postgres.protect_commits", scope: bundled, witness: ignored, Cluster: true, Live: true, Default: "true",
 			field: func(c *Config) any { return &c.Postgres.ProtectCommits },
 			Doc:   "keep a canceled commit waiting until it is replicated, from the next start of PostgreSQL; while this is true, no cluster can be created without the module pghad_hold",
 		},
@@ -461,42 +460,42 @@ func managementKeys() []Key {
 			Doc:   "makes a new primary run a throttled ANALYZE, so that autovacuum learns of the dead rows from before the promotion",
 		},
 		{
-			Name: "postgres.member_slots_ttl", scope: bundled, pgctl: "MemberSlotsTTL", Cluster: true, Note: "no limit",
+			Name: "postgres.member_slots_ttl", scope: bundled, Cluster: true, Note: "no limit",
 			field: func(c *Config) any { return &c.Postgres.MemberSlotsTTL },
 			Doc:   "how long to keep the replication slot of a node that has left the cluster",
 		},
 		{
-			Name: "postgres.slots", scope: bundled, witness: ignored, pgctl: "SyncSlots", Cluster: true, Live: true,
+			Name: "postgres.slots", scope: bundled, witness: ignored, Cluster: true, Live: true,
 			field: func(c *Config) any { return &c.Postgres.Slots },
 			Doc:   "permanent replication slots: {name: physical} is maintained on all nodes, and {name: logical DATABASE PLUGIN} on the primary and, from PostgreSQL 17, on the replicas; a slot that you remove from this key is kept until you drop it or, for a physical slot, until postgres.member_slots_ttl has passed",
 		},
 		{
-			Name: "postgres.archive.command", scope: compared, witness: ignored, pgctl: "Archive Archive.Command", Live: true, Note: "WAL is not archived",
+			Name: "postgres.archive.command", scope: compared, witness: ignored, Live: true, Note: "WAL is not archived",
 			field: func(c *Config) any { return &c.Postgres.Archive.Command },
 			Doc:   "archive_command, with %p and %f, which runs only on a primary with a valid write lease; it must not overwrite a file with different content; turning archiving on or off requires a restart of PostgreSQL",
 		},
 		{
-			Name: "postgres.archive.resend", scope: bundled, witness: ignored, pgctl: "Archive.Resend", Live: true, Default: "1073741824",
+			Name: "postgres.archive.resend", scope: bundled, witness: ignored, Live: true, Default: "1073741824",
 			field: func(c *Config) any { return &c.Postgres.Archive.Resend },
 			Doc:   "minimum amount of WAL from before a promotion that the new primary archives again; WAL that the former primary had not archived is always archived",
 		},
 		{
-			Name: "postgres.clone_command", scope: bundled, witness: ignored, pgctl: "CloneCommand", Note: "pg_basebackup",
+			Name: "postgres.clone_command", scope: bundled, witness: ignored, Note: "pg_basebackup",
 			field: func(c *Config) any { return &c.Postgres.CloneCommand },
 			Doc:   "command that clones another node, for example with pgBackRest, Barman or WAL-G; {dir}, {host}, {port}, {user}, {passfile} and {conninfo} are substituted; restoring an older backup requires backup.restore_command",
 		},
 		{
-			Name: "postgres.rejoin.attempts", scope: bundled, witness: ignored, pgctl: "Rejoin.Attempts", Cluster: true, Default: "10",
+			Name: "postgres.rejoin.attempts", scope: bundled, witness: ignored, Cluster: true, Default: "10",
 			field: func(c *Config) any { return &c.Postgres.Rejoin.Attempts },
 			Doc:   "maximum number of failed rewinds, and separately of failed clones, within postgres.rejoin.within",
 		},
 		{
-			Name: "postgres.rejoin.within", scope: bundled, witness: ignored, pgctl: "Rejoin.Within", Cluster: true, Default: "1h",
+			Name: "postgres.rejoin.within", scope: bundled, witness: ignored, Cluster: true, Default: "1h",
 			field: func(c *Config) any { return &c.Postgres.Rejoin.Within },
 			Doc:   "time window for postgres.rejoin.attempts",
 		},
 		{
-			Name: "postgres.rejoin.then", scope: bundled, witness: ignored, pgctl: "Rejoin.Then", Cluster: true, Default: string(pgctl.RejoinClone),
+			Name: "postgres.rejoin.then", scope: bundled, witness: ignored, Cluster: true, Default: string(pgctl.RejoinClone),
 			field: func(c *Config) any { return &c.Postgres.Rejoin.Then },
 			OneOf: []string{string(pgctl.RejoinClone), string(pgctl.RejoinAlert), string(pgctl.RejoinHold)},
 			Doc:   "action when postgres.rejoin.attempts is exceeded: clone re-clones instead of rewinding, alert logs the problem and keeps retrying slowly, and hold waits until you remove attempts.json from state_dir",
@@ -507,32 +506,32 @@ func managementKeys() []Key {
 func serverKeys() []Key {
 	return []Key{
 		{
-			Name: "postgres.bin_dir", scope: local, pgctl: "BinDir", Note: "the version of the data directory, or of the cluster on a new node, or else the newest installed version",
+			Name: "postgres.bin_dir", scope: local, Note: "the version of the data directory, or of the cluster on a new node, or else the newest installed version",
 			field: func(c *Config) any { return &c.Postgres.BinDir },
 			Doc:   "directory that contains the PostgreSQL binaries, version 13 or later; {major} stands for the major version",
 		},
 		{
-			Name: "postgres.data_dir", scope: local, witness: rejected, pgctl: "DataDir", need: forRun,
+			Name: "postgres.data_dir", scope: local, witness: rejected, need: forRun,
 			field: func(c *Config) any { return &c.Postgres.DataDir },
 			Doc:   "PostgreSQL data directory, on every node except a witness",
 		},
 		{
-			Name: "postgres.state_dir", scope: local, pgctl: "StateDir", Note: "<data_dir>.pghad",
+			Name: "postgres.state_dir", scope: local, Note: "<data_dir>.pghad",
 			field: func(c *Config) any { return &c.Postgres.StateDir },
 			Doc:   "directory for pghad's persistent state, which must be outside data_dir and must never be copied to another node",
 		},
 		{
-			Name: "postgres.socket_dir", scope: local, pgctl: "SocketDir", Note: "<state_dir>/socket",
+			Name: "postgres.socket_dir", scope: local, Note: "<state_dir>/socket",
 			field: func(c *Config) any { return &c.Postgres.SocketDir },
 			Doc:   "directory for PostgreSQL's Unix socket; psql uses /var/run/postgresql by default",
 		},
 		{
-			Name: "postgres.extra_socket_dirs", scope: bundled, witness: ignored, pgctl: "ExtraSocketDirs",
+			Name: "postgres.extra_socket_dirs", scope: bundled, witness: ignored,
 			field: func(c *Config) any { return &c.Postgres.ExtraSocketDirs },
 			Doc:   "further directories with a Unix socket for clients",
 		},
 		{
-			Name: "postgres.listen", scope: local, pgctl: "ListenHost", Note: "postgres.connect_address", allowString: true,
+			Name: "postgres.listen", scope: local, Note: "postgres.connect_address", allowString: true,
 			field: func(c *Config) any { return &c.Postgres.Listen },
 			Doc:   "addresses that PostgreSQL listens on, as a list or a comma-separated string like listen_addresses; * means all addresses, including any that are added later",
 		},
@@ -542,12 +541,12 @@ func serverKeys() []Key {
 			Doc:   "address that other nodes and clients use to connect to this node, as host or host:port",
 		},
 		{
-			Name: "postgres.port", scope: bundled, pgctl: "Port", Default: "5432",
+			Name: "postgres.port", scope: bundled, Default: "5432",
 			field: func(c *Config) any { return &c.Postgres.Port },
 			Doc:   "port that PostgreSQL listens on",
 		},
 		{
-			Name: "postgres.os_user", scope: local, pgctl: "User", Note: "postgres if pghad runs as root, otherwise the current user",
+			Name: "postgres.os_user", scope: local, Note: "postgres if pghad runs as root, otherwise the current user",
 			field: func(c *Config) any { return &c.Postgres.OSUser },
 			Doc:   "operating system user that PostgreSQL runs as",
 		},
@@ -643,7 +642,7 @@ func timingKeys() []Key {
 			Doc:   "how long a quorum member may be unavailable before it is removed from the quorum",
 		},
 		{
-			Name: "timing.election_timeout", scope: bundled, pgctl: "StreamTimeout", Cluster: true, Default: "10s",
+			Name: "timing.election_timeout", scope: bundled, Cluster: true, Default: "10s",
 			field: func(c *Config) any { return &c.Timing.ElectionTimeout },
 			Doc:   "timeout after which an election is abandoned and a new one is opened",
 		},
@@ -658,22 +657,22 @@ func timingKeys() []Key {
 func guardKeys() []Key {
 	return []Key{
 		{
-			Name: "guard.use", scope: local, pgctl: "NoGuard", Default: GuardAuto, OneOf: []string{GuardAuto, GuardAlways, GuardNever},
+			Name: "guard.use", scope: local, Default: GuardAuto, OneOf: []string{GuardAuto, GuardAlways, GuardNever},
 			field: func(c *Config) any { return &c.Guard.Use },
 			Doc:   "whether to run PostgreSQL under the guard, which stops the primary if its lease expires while the agent is dead or hung; with postgres.commands, it uses the stop command; where the guard cannot run, auto lets an existing server start without it, and a new cluster requires never",
 		},
 		{
-			Name: "guard.program", scope: local, pgctl: "Guard.Program", Note: "pghad-guard in the same directory as pghad or in PATH, else pghad itself",
+			Name: "guard.program", scope: local, Note: "pghad-guard in the same directory as pghad or in PATH, else pghad itself",
 			field: func(c *Config) any { return &c.Guard.Program },
 			Doc:   "path of the pghad-guard binary",
 		},
 		{
-			Name: "guard.watchdog", scope: local, witness: rejected, pgctl: "Guard.Watchdog",
+			Name: "guard.watchdog", scope: local, witness: rejected,
 			field: func(c *Config) any { return &c.Guard.Watchdog },
 			Doc:   "watchdog device, such as /dev/watchdog, that the guard uses to reset a hung host",
 		},
 		{
-			Name: "guard.watchdog_timeout", scope: local, pgctl: "Guard.WatchdogTimeout", Default: "5s",
+			Name: "guard.watchdog_timeout", scope: local, Default: "5s",
 			field: func(c *Config) any { return &c.Guard.WatchdogTimeout },
 			Doc:   "timeout of the watchdog device, in whole seconds",
 		},

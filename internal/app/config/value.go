@@ -2,10 +2,11 @@ package config
 
 import (
 	"fmt"
-	"math"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/pghad/pghad/internal/configkey"
 )
 
 // kind is the syntactic type of a parsed value. Its text appears in error messages.
@@ -83,24 +84,12 @@ func storeBool(target *bool, text string) error {
 // Size is a number of bytes.
 type Size int
 
-// sizeUnits contains the memory units that PostgreSQL accepts.
-var sizeUnits = map[string]int{"": 1, "b": 1, "kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30, "tb": 1 << 40}
-
 func storeSize(target *Size, text string) error {
-	digits := strings.TrimRight(text, "KMGTBkmgtb ")
-	unit := sizeUnits[strings.ToLower(strings.TrimSpace(text[len(digits):]))]
-	n, err := strconv.Atoi(digits)
-	part, partErr := strconv.ParseFloat(digits, 64)
-	isFraction := err != nil && partErr == nil && unit > 1 // such as 1.5GB
-	if isFraction && part >= 0 && part < 1<<20 {
-		n = int(part * float64(unit))
-		unit = 1
-		err = nil
+	size, err := configkey.ParseSize(text)
+	if err != nil {
+		return err
 	}
-	if err != nil || unit == 0 || n > math.MaxInt/unit {
-		return fmt.Errorf("%q is not a valid size; use a number of bytes, or a number with a unit (kB, MB, GB or TB)", text)
-	}
-	*target = Size(n * unit)
+	*target = Size(size)
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -56,6 +57,6 @@ func TestNodeStartsBeforeVersionIsKnown(t *testing.T) {
 
 func inState(node, state string) func(clusterview.View) bool {
 	return func(v clusterview.View) bool {
-		return slices.ContainsFunc(v.Nodes, func(n clusterview.Node) bool { return n.Name == node && n.State == state })
+		return slices.ContainsFunc(v.Nodes, func(n view.Node) bool { return n.Name == node && n.State == state })
 	}
 }

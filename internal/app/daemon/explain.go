@@ -7,6 +7,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -33,7 +34,7 @@ func explainer(namespace string, cluster *clusterWatch, ping clusterstate.Ping) 
 		if status.StoreErr != "" {
 			reading.Problems = warn.StoreMemberDown.Each("this node cannot read the store and is showing the last known state: " + status.StoreErr)
 		}
-		found := clusterview.Explain(namespace, status.Cluster, reading)
+		found := inspect.Explain(namespace, status.Cluster, reading)
 		var builder strings.Builder
 		_ = clusterview.WriteExplanation(&builder, found) // Writing to memory cannot fail.
 		return found, builder.String()

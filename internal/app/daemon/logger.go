@@ -8,6 +8,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/asynclog"
+	"github.com/pghad/pghad/internal/configkey"
 )
 
 // logLines is the number of log lines that are buffered for a slow reader.
@@ -48,9 +49,9 @@ func useConfigKeys(_ []string, attr slog.Attr) slog.Attr {
 	}
 	switch value := attr.Value.Any().(type) {
 	case string:
-		attr.Value = slog.StringValue(config.InKeys(value))
+		attr.Value = slog.StringValue(configkey.InKeys(value))
 	case error:
-		attr.Value = slog.StringValue(config.InKeys(value.Error()))
+		attr.Value = slog.StringValue(configkey.InKeys(value.Error()))
 	}
 	return attr
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -51,7 +52,7 @@ func (s *settings) applyEdit(ctx context.Context, got record.Rec[record.Config])
 	values, err := s.translateEdit(got.Value)
 	if err != nil {
 		s.logger.WarnContext(ctx, "rejected changes made with patronictl edit-config; use pghad edit-config",
-			"problem", strings.ReplaceAll(config.InKeys(err.Error()), "\n", "; "))
+			"problem", strings.ReplaceAll(configkey.InKeys(err.Error()), "\n", "; "))
 		values = s.cached.Accepted.Values
 	}
 	for range editAttempts {

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -247,7 +248,7 @@ func (s *settings) reportFailure(ctx context.Context, next attempt, err error) {
 		s.refuse(ctx, next.stored, err)
 		return
 	}
-	for problem := range strings.Lines(config.InKeys(err.Error())) {
+	for problem := range strings.Lines(configkey.InKeys(err.Error())) {
 		s.logger.ErrorContext(ctx, "configuration was rejected; nothing was changed", "problem", strings.TrimSpace(problem))
 	}
 }
@@ -262,7 +263,7 @@ func (s *settings) cacheInitial(ctx context.Context, loaded localnode.CachedConf
 // refuse logs and publishes the reason why a record was rejected. It also saves the rejection if
 // the record is newer than the accepted one.
 func (s *settings) refuse(ctx context.Context, stored record.Config, why error) {
-	text := config.InKeys(why.Error())
+	text := configkey.InKeys(why.Error())
 	for problem := range strings.Lines(text) {
 		s.logger.ErrorContext(ctx, "cluster-wide configuration was rejected; keeping the current configuration",
 			"version", stored.Version, "in_force", s.state.Version, "problem", strings.TrimSpace(problem))

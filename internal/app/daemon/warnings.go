@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
@@ -48,7 +49,7 @@ func (w *warningWatch) current() []pg.Warning { return w.collect(false) }
 
 // aboutStore returns the value of clusterstate.Reading.StoreWarnings.
 func (w *warningWatch) aboutStore() []pg.Warning {
-	return clusterview.WithoutRepeatedRefusal(w.collect(true))
+	return inspect.WithoutRepeatedRefusal(w.collect(true))
 }
 
 func (w *warningWatch) collect(aboutStore bool) (warnings []pg.Warning) {
@@ -161,7 +162,7 @@ func (w *watched) storeServers(ctx context.Context) ([]pg.Warning, error) {
 		records = *known
 	}
 	cfg := w.settings.current.Load()
-	return clusterview.StoreWarnings(ctx, cfg, w.store, clusterview.UsesEmbeddedStore(cfg, records))
+	return clusterview.Checker(cfg, w.store).Warnings(ctx, clusterview.UsesEmbeddedStore(cfg, records))
 }
 
 // watchPassword returns the fetch function of a warningSource. The check starts processes, so it is

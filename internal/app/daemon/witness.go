@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -27,14 +27,14 @@ func (s *startConfig) openController(ctx context.Context, at localnode.Address, 
 	if !s.Config.Witness.Enabled {
 		controller, err := s.open(ctx, at, logger)
 		if err != nil {
-			return nil, s.Config.Problem("postgres", config.InKeys(err.Error()))
+			return nil, s.Config.Problem("postgres", configkey.InKeys(err.Error()))
 		}
 		return bootstrapController{controller, s.Config}, nil
 	}
 	settings := localnode.WitnessConfig(s.Config, at, logger)
 	witness, err := pgctl.NewWitness(settings)
 	if err != nil {
-		return nil, s.Config.Problem("witness", config.InKeys(err.Error()))
+		return nil, s.Config.Problem("witness", configkey.InKeys(err.Error()))
 	}
 	return &witnessController{Witness: witness, cert: settings.ServerCert, key: settings.ServerKey}, nil
 }

@@ -6,7 +6,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/test/workload"
 )
 
@@ -74,7 +76,7 @@ func (p picture) lines() []string {
 		lines = append(lines, p.nodeLine(look, head))
 	}
 	for _, node := range p.View.Nodes {
-		if node.Role == clusterview.Witness {
+		if node.Role == inspect.Witness {
 			lines = append(lines, witnessLine(node))
 		}
 	}
@@ -130,7 +132,7 @@ func (p picture) nodeLine(look workload.Look, head uint64) string {
 }
 
 // witnessLine describes a witness from the records, because it answers no queries.
-func witnessLine(node clusterview.Node) string {
+func witnessLine(node view.Node) string {
 	lag := ""
 	if node.Lag != nil {
 		lag = fmt.Sprintf("%d B", *node.Lag)

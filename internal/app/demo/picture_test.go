@@ -17,8 +17,8 @@ func TestPicture(t *testing.T) {
 	p := picture{
 		View: clusterview.View{View: view.View{
 			Leader: "b", Term: 2, Timeline: 2,
-			Quorum: &clusterview.Quorum{K: 1, Members: []clusterview.Member{{Node: "a"}, {Node: "c"}}},
-			Nodes:  []clusterview.Node{{Name: "a", Quorum: "member"}, {Name: "b", Quorum: "primary"}, {Name: "c", Quorum: "member", Why: "rewinds"}},
+			Quorum: &view.Quorum{K: 1, Members: []view.Member{{Node: "a"}, {Node: "c"}}},
+			Nodes:  []view.Node{{Name: "a", Quorum: "member"}, {Name: "b", Quorum: "primary"}, {Name: "c", Quorum: "member", Why: "rewinds"}},
 		}},
 		Looks: []workload.Look{
 			{Node: "a", Err: "refused"},

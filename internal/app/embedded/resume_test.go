@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/agent"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/prove"
@@ -52,16 +53,18 @@ func TestPrimaryResumesFirst(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte(strings.Replace(string(original), cfg.Postgres.Log, "/nonexistent/server.log", 1)), 0o600))
 	require.NoError(t, c.StartNode(primary))
 
-	target := agent.Target{File: file}
+	target, err := agent.Open(t.Context(), file)
+	require.NoError(t, err)
+	defer target.Store.Close() //nolint:errcheck // cleanup
 	require.Eventually(t, func() bool {
-		now, _, err := agent.Inspect(t.Context(), target)
+		now, _, err := admin.Inspect(t.Context(), target)
 		return err == nil && slices.ContainsFunc(now.Health.Warnings, func(w pg.Warning) bool { return w.Code == "cannot_start" })
 	}, 2*eventTimeout, time.Second)
 	require.NoError(t, taken.Close())
 	require.NoError(t, os.WriteFile(file, original, 0o600))
 	ctx, cancel := context.WithTimeout(t.Context(), 2*eventTimeout)
 	defer cancel()
-	healed, err := agent.WaitHealthy(ctx, target)
+	healed, err := admin.WaitHealthy(ctx, target)
 	require.NoError(t, err)
 	require.Equal(t, primary, healed.Leader)
 	now, err := c.Postmaster(primary)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -25,7 +26,7 @@ func TestInKeys(t *testing.T) {
 		"/x/Orders Database/bin, User and Port":       "/x/Orders Database/bin, User and Port",
 		`/Config.Port, "Config.Port", Config.Other`:   `/Config.Port, "Config.Port", Config.Other`,
 	} {
-		require.Equal(t, want, config.InKeys(text))
+		require.Equal(t, want, configkey.InKeys(text))
 	}
 }
 
@@ -58,7 +59,7 @@ func TestEveryFieldHasAKey(t *testing.T) {
 				walk(path+f.Name+".", f.Type.Elem())
 				continue
 			}
-			require.Contains(t, names, config.InKeys("Config."+path+f.Name), path+f.Name)
+			require.Contains(t, names, configkey.InKeys("Config."+path+f.Name), path+f.Name)
 		}
 	}
 	walk("", reflect.TypeFor[pgctl.Config]())

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -99,7 +100,7 @@ func (s *StartConfig) use(next candidate) {
 }
 
 func (s *StartConfig) refused(ctx context.Context, logger *slog.Logger, version uint64, why error) {
-	s.Problem = config.InKeys(why.Error())
+	s.Problem = configkey.InKeys(why.Error())
 	logger.ErrorContext(ctx, "cluster-wide configuration was rejected; starting without it", "version", version, "problem", s.Problem)
 }
 

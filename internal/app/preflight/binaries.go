@@ -6,6 +6,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/configkey"
 	pgmajor "github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
@@ -31,7 +32,7 @@ func binariesToJoin(cfg *config.Config, now stored.Cluster) (binDir string, err 
 	}
 	version, err := pgctl.Version(cfg.Postgres.BinDir)
 	if err != nil {
-		return "", cfg.Problem(key, config.InKeys(err.Error()))
+		return "", cfg.Problem(key, configkey.InKeys(err.Error()))
 	}
 	if version/10000 != major {
 		return "", cfg.Problem(key, fmt.Sprintf("%s contains PostgreSQL %d, but cluster %s runs %d; specify the directory of that version",

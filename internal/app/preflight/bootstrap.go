@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -78,7 +79,7 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, 
 			check = pgctl.CheckTakeOver
 		}
 		if err := check(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
-			return cfg.Problem(key, config.InKeys(err.Error()))
+			return cfg.Problem(key, configkey.InKeys(err.Error()))
 		}
 	case runsInitdb && lacksTLS:
 		return cfg.Problem("postgres.replication.sslmode", "mode "+cfg.Postgres.Replication.SSLMode+" requires TLS on every server; set ssl, ssl_cert_file and ssl_key_file in postgres.parameters")
@@ -86,7 +87,7 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, 
 		return checkInitdb(cfg, at, logger)
 	case !hasData:
 		if err := pgctl.CheckCommitModule(context.Background(), localnode.ControllerConfig(cfg, at, "", logger)); err != nil {
-			return cfg.Problem("postgres", config.InKeys(err.Error()))
+			return cfg.Problem("postgres", configkey.InKeys(err.Error()))
 		}
 	}
 	return nil
@@ -187,7 +188,7 @@ func checkInitdb(cfg *config.Config, at localnode.Address, logger *slog.Logger) 
 		return cfg.Problem("initdb", fmt.Sprintf("%v; correct the initdb section, or install the locale", fault.Err))
 	}
 	if err != nil {
-		return cfg.Problem("postgres", config.InKeys(err.Error()))
+		return cfg.Problem("postgres", configkey.InKeys(err.Error()))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -35,7 +36,7 @@ func CheckTLSChange(before, after *config.Config, host string) error {
 	if !after.Witness.Enabled && !maps.Equal(before.Postgres.Parameters, after.Postgres.Parameters) {
 		err := pgctl.CheckTLS(localnode.LocalServer(after), host)
 		if errors.Is(err, pg.ErrParameter) && pgctl.CheckTLS(localnode.LocalServer(before), host) == nil {
-			return after.Problem("postgres.parameters", config.InKeys(err.Error()))
+			return after.Problem("postgres.parameters", configkey.InKeys(err.Error()))
 		}
 	}
 	if before.API.TLS == after.API.TLS {
@@ -59,7 +60,7 @@ func CheckParameters(cfg *config.Config) error {
 		return nil
 	}
 	if err := pgctl.Check(localnode.LocalServer(cfg)); errors.Is(err, pg.ErrParameter) {
-		return cfg.Problem("postgres.parameters", config.InKeys(err.Error()))
+		return cfg.Problem("postgres.parameters", configkey.InKeys(err.Error()))
 	}
 	return nil
 }

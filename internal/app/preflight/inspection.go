@@ -15,6 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/configkey"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -184,7 +186,7 @@ func (in *inspection) problem(key string, err error) error {
 	if err == nil {
 		return nil
 	}
-	return in.cfg.Problem(key, config.InKeys(err.Error()))
+	return in.cfg.Problem(key, configkey.InKeys(err.Error()))
 }
 
 func (in *inspection) bootstrap(context.Context) ([]config.Problem, error) {
@@ -323,8 +325,8 @@ func (in *inspection) clusterAdvice(ctx context.Context) (warnings []config.Prob
 		warnings = slices.Concat(toleranceWarnings(ctx, cfg, in.store), protectionWarnings(ctx, cfg, in.store))
 	}
 	embedded := clusterview.UsesEmbeddedStore(cfg, in.stored.records)
-	found, _ := clusterview.StoreWarnings(ctx, cfg, in.store, embedded) // Check reports an unavailable store.
-	for _, problem := range clusterview.StoreProblems(found, embedded) {
+	found, _ := clusterview.Checker(cfg, in.store).Warnings(ctx, embedded) // Check reports an unavailable store.
+	for _, problem := range inspect.StoreProblems(found, embedded) {
 		warnings = append(warnings, cfg.Remark("dcs", problem.Text))
 	}
 	wrong, _ := PasswordWarnings(ctx, cfg) // PostgreSQL need not be running.

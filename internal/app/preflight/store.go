@@ -209,7 +209,7 @@ func toleranceWarnings(ctx context.Context, cfg *config.Config, store dcs.Store)
 	}
 	reading := clusterview.NewReading(cfg, records)
 	reading.Store = clusterview.InspectEmbeddedStore(ctx, cfg, records)
-	reading.Abandoned = clusterview.IsAbandoned(ctx, cfg, store)
+	reading.Abandoned = clusterview.Checker(cfg, store).IsAbandoned(ctx)
 	for _, warning := range clusterview.Build(cfg.Namespace, cfg.Cluster, reading).Health.Warnings {
 		warnings = append(warnings, cfg.Remark("", warning.Text+" ("+warning.Code+")"))
 	}

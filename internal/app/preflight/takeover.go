@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/migrate"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -33,7 +34,7 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at localnode.Address
 		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+stored.err.Error())
 	}
 	if err := pgctl.CheckTakeOver(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
-		return false, cfg.Problem(key, config.InKeys(err.Error()))
+		return false, cfg.Problem(key, configkey.InKeys(err.Error()))
 	}
 	view, err := migrate.Inspect(ctx, file)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/stored"
@@ -56,7 +57,7 @@ func checkViability(ctx context.Context, cfg *config.Config, at localnode.Addres
 		case errors.Is(err, pg.ErrPassword):
 			key = "postgres.replication.password"
 		}
-		return warnings, cfg.Problem(key, "this node would be unable to replicate from the primary: "+config.InKeys(err.Error()))
+		return warnings, cfg.Problem(key, "this node would be unable to replicate from the primary: "+configkey.InKeys(err.Error()))
 	}
 	return warnings, nil
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
@@ -246,7 +247,7 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	upgraded.BinDir = v.newBin
 	upgraded.DataDir = made
 	if err := pgctl.Check(upgraded); err != nil {
-		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+config.InKeys(err.Error()))
+		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+configkey.InKeys(err.Error()))
 	}
 	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, describeUpgrade(v.from, v.to), u.By); err != nil {
 		return err

@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/pg"
@@ -90,7 +91,7 @@ func (o *Run) readiness(ctx context.Context, version string) (r Readiness, _ err
 	r.Level = readinessLevel
 	switch err := o.checkVersion(ctx, cfg, node, to, &r.Warning); {
 	case err != nil:
-		r.Problem = config.InKeys(err.Error())
+		r.Problem = configkey.InKeys(err.Error())
 	case node.HasReflinks():
 		r.Reuse = reuseReflink
 	default:

@@ -17,6 +17,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -49,7 +50,7 @@ func (c *cluster) withImpatient(event func()) error {
 func (c *cluster) requireProtection(want bool) {
 	c.tb.Helper()
 	for _, node := range c.awaitSettled().Nodes {
-		require.Equal(c.tb, want && node.Role != clusterview.Witness, node.ProtectsCommits, node.Name)
+		require.Equal(c.tb, want && node.Role != inspect.Witness, node.ProtectsCommits, node.Name)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/inspect"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -73,7 +74,7 @@ func (c *cluster) awaitHealthy() {
 			switch {
 			case i < 0 || !listed.Leader && listed.State != "streaming":
 				return fmt.Errorf("%s at %s is %s: %s", listed.Name, listed.Host, listed.State, listed.Why)
-			case c.nodes[i].witness != (listed.Role == clusterview.Witness) || listed.Zone != c.zoneOf(listed.Name):
+			case c.nodes[i].witness != (listed.Role == inspect.Witness) || listed.Zone != c.zoneOf(listed.Name):
 				return fmt.Errorf("%s has role %s and zone %q", listed.Name, listed.Role, listed.Zone)
 			case listed.Leader:
 				err = c.expect(c.nodes[i], "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", strconv.Itoa(len(c.nodes)-1))

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -171,7 +172,7 @@ func TestInterruptedRestore(t *testing.T) {
 	c.stopAll("n3", "n2", "n1")
 	release := c.interruptRestore("n1", "--name", "good")
 	c.Start(initNodes...)
-	c.awaitList("n2", "the locks of the stopped agents to expire", func(v view.View) bool { return v.Verdict.Code == view.Leaderless })
+	c.awaitList("n2", "the locks of the stopped agents to expire", func(v view.View) bool { return v.Verdict.Code == clusterstate.Leaderless })
 	for _, node := range initNodes {
 		c.until(node+" to show the restore", func() error {
 			data, errList := c.listedData(node)

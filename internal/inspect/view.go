@@ -1,4 +1,4 @@
-package clusterview
+package inspect
 
 import (
 	"cmp"
@@ -10,19 +10,35 @@ import (
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
 
-// Build creates a View from the records.
-func Build(namespace, cluster string, reading clusterstate.Reading) View {
+// StandbyLeader is the role of the node in a standby cluster that streams from the source cluster.
+const StandbyLeader = "standby_leader"
+
+// Witness is the role of a node that stores only WAL. It has that role even while it is down.
+const Witness = "witness"
+
+// Values of Node.Quorum.
+const (
+	InQuorumPrimary = "primary" // the recorded primary
+	InQuorumMember  = "member"
+	// OldIncarnation means that the quorum contains an earlier incarnation of the node. The current
+	// incarnation does not count.
+	OldIncarnation = "former life"
+	NotCounted     = ""
+)
+
+// View creates the result of pghad list from the records.
+func View(namespace, cluster string, reading clusterstate.Reading) view.View {
 	reading.Cluster = withConfigKeys(reading.Cluster)
 	records := reading.Cluster
-	v := View{
-		unverified: reading.Probes.Inconclusive(), shortNames: clusterstate.ShortNames(records),
+	v := view.View{
 		Namespace:    namespace,
 		Cluster:      cluster,
 		SystemID:     records.Initialize.Value,
@@ -33,11 +49,11 @@ func Build(namespace, cluster string, reading clusterstate.Reading) View {
 		Switchover:   buildSwitchover(records),
 		Maintenance:  buildMaintenance(records),
 		Data:         buildData(records),
-		Nodes:        []Node{},
+		Nodes:        []view.Node{},
 		LogicalSlots: clusterstate.LogicalSlots(records),
 	}
-	v.Verdict, v.Health = assess(reading)
-	v.Problems, v.CodedProblems = problems(records, reading.Problems...)
+	v.Verdict, v.Health = Assess(reading)
+	v.Problems, v.CodedProblems = Problems(records, reading.Problems...)
 	if term, err := clusterstate.CurrentTerm(records); err == nil {
 		v.Term = term.ID
 		v.Timeline = term.Timeline
@@ -65,18 +81,18 @@ func withConfigKeys(records stored.Cluster) stored.Cluster {
 	records.Members = slices.Clone(records.Members)
 	for i := range records.Members {
 		info := &records.Members[i].Value
-		info.Why = config.InKeys(info.Why)
+		info.Why = configkey.InKeys(info.Why)
 		info.Warnings = slices.Clone(info.Warnings)
 		for k, warning := range info.Warnings {
-			info.Warnings[k] = config.InKeys(warning)
+			info.Warnings[k] = configkey.InKeys(warning)
 		}
 	}
 	return records
 }
 
-// problems lists unreadable records, agents that need an operator's attention, the nodes' warnings,
+// Problems lists unreadable records, agents that need an operator's attention, the nodes' warnings,
 // and the reader's own findings. The results are never nil.
-func problems(records stored.Cluster, own ...pg.Warning) (texts []string, coded []pg.Warning) {
+func Problems(records stored.Cluster, own ...pg.Warning) (texts []string, coded []pg.Warning) {
 	if records.Departed != "" { // The nodes' warnings would be about the missing primary.
 		advice := adviceAfterLeave(records)
 		return []string{advice}, warn.UnreadableRecord.Each(advice)
@@ -147,16 +163,16 @@ func why(records stored.Cluster, err error) string {
 	return err.Error()
 }
 
-func buildQuorum(records stored.Cluster) *Quorum {
+func buildQuorum(records stored.Cluster) *view.Quorum {
 	recorded := records.Quorum.Value
 	if recorded.Version == 0 || records.Follows() {
 		return nil
 	}
-	q := &Quorum{
+	q := &view.Quorum{
 		Version: recorded.Version,
 		Mode:    string(recorded.Mode),
-		Primary: Member(recorded.Primary),
-		Members: []Member{},
+		Primary: view.Member(recorded.Primary),
+		Members: []view.Member{},
 		K:       recorded.K,
 		Votes:   recorded.R(),
 
@@ -164,7 +180,7 @@ func buildQuorum(records stored.Cluster) *Quorum {
 		AwaitsReplica: recorded.AwaitReplica && records.Status.Value.LacksStandbys,
 	}
 	for _, m := range recorded.Members {
-		q.Members = append(q.Members, Member(m))
+		q.Members = append(q.Members, view.Member(m))
 	}
 	q.ManualFailover = clusterstate.ManualFailover(records)
 	if info, there := records.Member(recorded.Primary.Node); there && recorded.Deposable {
@@ -173,26 +189,26 @@ func buildQuorum(records stored.Cluster) *Quorum {
 	return q
 }
 
-func buildElection(records stored.Cluster) *Election {
+func buildElection(records stored.Cluster) *view.Election {
 	state := records.Failover.Value
 	if state.ID == 0 {
 		return nil
 	}
-	e := &Election{
+	e := &view.Election{
 		ID:      state.ID,
 		Phase:   string(state.Phase),
 		Open:    state.Open(),
 		Manager: state.Manager,
 		Winner:  state.Winner.Node,
 		Reason:  state.Reason,
-		Votes:   []Vote{},
+		Votes:   []view.Vote{},
 		Missing: []string{},
 	}
 	if h := state.Handover; h != nil {
-		e.Handover = &Handover{From: h.From.Node, Timeline: h.Position.Timeline, LSN: h.Position.LSN}
+		e.Handover = &view.Handover{From: h.From.Node, Timeline: h.Position.Timeline, LSN: h.Position.LSN}
 	}
 	for _, vote := range records.ValidVotes() {
-		e.Votes = append(e.Votes, Vote{
+		e.Votes = append(e.Votes, view.Vote{
 			Node:        vote.Member.Node,
 			Timeline:    vote.Position.Timeline,
 			LSN:         vote.Position.LSN,
@@ -207,13 +223,13 @@ func buildElection(records stored.Cluster) *Election {
 	return e
 }
 
-func buildSwitchover(records stored.Cluster) *Switchover {
+func buildSwitchover(records stored.Cluster) *view.Switchover {
 	phase := records.SwitchoverState.Value
 	request := records.Switchover.Value
 	if phase == record.SwitchoverNone {
 		return nil
 	}
-	s := &Switchover{
+	s := &view.Switchover{
 		ID:     request.ID,
 		Phase:  string(phase),
 		Open:   phase.Open(),
@@ -255,12 +271,12 @@ func termBeganAfter(history stored.History, request stored.Switchover) bool {
 	return started.After(requested) && started.After(request.Due)
 }
 
-func buildMaintenance(records stored.Cluster) *Maintenance {
+func buildMaintenance(records stored.Cluster) *view.Maintenance {
 	m := records.Maintenance
 	if !m.On() {
 		return nil
 	}
-	built := &Maintenance{
+	built := &view.Maintenance{
 		Mode:    string(m.Mode.Value),
 		Leaving: m.Mode.Value == record.MaintenanceLeaving,
 		Since:   m.Since.Value,
@@ -275,10 +291,10 @@ func buildMaintenance(records stored.Cluster) *Maintenance {
 	return built
 }
 
-func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.Verdict) Node {
+func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.Verdict) view.Node {
 	records := reading.Cluster
 	info, present := records.Member(name)
-	n := Node{
+	n := view.Node{
 		Name:            name,
 		Present:         present,
 		Leader:          records.Leader.Held() && records.Leader.Holder == name,
@@ -359,7 +375,7 @@ func isZoneFull(records stored.Cluster, zone string) bool {
 }
 
 // addReport adds the leader's information about a node.
-func addReport(n *Node, records stored.Cluster) {
+func addReport(n *view.Node, records stored.Cluster) {
 	if report, ok := clusterstate.LeaderReport(records); ok && !n.Leader {
 		status := report.Nodes[n.Name]
 		n.Sync = status.Sync

@@ -1,4 +1,4 @@
-package agent
+package admin_test
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
+	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/view"
@@ -24,26 +25,26 @@ func TestClustersAndInspectErrors(t *testing.T) {
 		_, err := store.Commit(ctx, dcs.Txn{Then: []dcs.Op{{Key: key, Value: []byte("{}")}}})
 		require.NoError(t, err)
 	}
-	names, err := Clusters(ctx, store, "")
+	names, err := admin.Clusters(ctx, store, "")
 	require.NoError(t, err)
 	require.Equal(t, []string{"b", "b-2"}, names)
-	_, err = Clusters(ctx, store, "/service/")
-	require.ErrorIs(t, err, ErrConfig)
+	_, err = admin.Clusters(ctx, store, "/service/")
+	require.ErrorIs(t, err, dcs.ErrInvalid)
 
-	for target, want := range map[Target]error{
-		{Store: store}:                     ErrConfig,
-		{Store: store, Cluster: "No Name"}: ErrConfig,
-		{File: t.TempDir() + "/missing"}:   ErrConfig,
+	for target, want := range map[admin.Target]error{
+		{Store: store}:                     dcs.ErrInvalid,
+		{Store: store, Cluster: "No Name"}: dcs.ErrInvalid,
+		{Cluster: "b"}:                     dcs.ErrInvalid,
 		{Store: store, Cluster: "c"}:       dcs.ErrNotFound,
 	} {
-		_, _, err := Inspect(ctx, target)
+		_, _, err := admin.Inspect(ctx, target)
 		require.ErrorIs(t, err, want)
 	}
 
 	require.NoError(t, store.Close())
-	_, err = Clusters(ctx, store, "")
+	_, err = admin.Clusters(ctx, store, "")
 	require.ErrorIs(t, err, dcs.ErrClosed)
-	_, _, err = Inspect(ctx, Target{Store: store, Cluster: "b"})
+	_, _, err = admin.Inspect(ctx, admin.Target{Store: store, Cluster: "b"})
 	require.ErrorIs(t, err, dcs.ErrClosed)
 }
 
@@ -52,14 +53,14 @@ func TestWaitHealthy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := hatest.NewFixture(hatest.FixtureConfig{})
 		defer f.Close()
-		target := Target{Store: f.Store.Client("tool"), Cluster: "fixture", Clock: f.Clock}
+		target := admin.Target{Store: f.Store.Client("tool"), Cluster: "fixture", Clock: f.Clock}
 		_, err := dcs.Put(t.Context(), target.Store, f.Keys.Maintenance(), []byte(record.MaintenanceOn))
 		require.NoError(t, err)
-		var result View
+		var result view.View
 		returned := make(chan error, 1)
 		go func() {
 			var err error
-			result, err = WaitHealthy(t.Context(), target)
+			result, err = admin.WaitHealthy(t.Context(), target)
 			returned <- err
 		}()
 		f.Advance(time.Minute)
@@ -76,10 +77,10 @@ func TestWaitHealthy(t *testing.T) {
 		f.Advance(time.Minute)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		result, err = WaitHealthy(ctx, target)
+		result, err = admin.WaitHealthy(ctx, target)
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 		require.Equal(t, "node_down", result.Health.Warnings[0].Code)
-		_, err = WaitHealthy(t.Context(), Target{})
-		require.ErrorIs(t, err, ErrConfig)
+		_, err = admin.WaitHealthy(t.Context(), admin.Target{})
+		require.ErrorIs(t, err, dcs.ErrInvalid)
 	})
 }

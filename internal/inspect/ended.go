@@ -1,4 +1,4 @@
-package clusterview
+package inspect
 
 import (
 	"fmt"
@@ -8,9 +8,9 @@ import (
 	"github.com/pghad/pghad/internal/warn"
 )
 
-// assess returns the verdict and the health. After pghad leave, the usual advice to restore the
+// Assess returns the verdict and the health. After pghad leave, the usual advice to restore the
 // cluster's nodes would be wrong, so only the next step is reported.
-func assess(reading clusterstate.Reading) (clusterstate.Verdict, clusterstate.Health) {
+func Assess(reading clusterstate.Reading) (clusterstate.Verdict, clusterstate.Health) {
 	if reading.Departed == "" {
 		return reading.Judge(), reading.Health()
 	}
