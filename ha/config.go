@@ -12,9 +12,9 @@ import (
 	"github.com/benbjohnson/clock"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
@@ -274,7 +274,7 @@ func (n *Node) reportConfig(info ConfigInfo) {
 	if n.cfg.Events.Config == nil {
 		n.ignoredConfig = nil
 		if config := info.Record.Value; len(config.Values) > 0 {
-			n.ignoredConfig = &record.ConfigState{Problem: admin.ConfigProblem(config.Version, "this agent does not support cluster-wide settings")}
+			n.ignoredConfig = &record.ConfigState{Problem: operation.ConfigProblem(config.Version, "this agent does not support cluster-wide settings")}
 		} else if config.Version > 0 { // there is nothing to apply
 			n.ignoredConfig = &record.ConfigState{Version: config.Version, Nonce: config.Nonce}
 		}

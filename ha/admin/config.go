@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -62,7 +63,7 @@ func (v ConfigView) next() uint64 {
 // Config reads the cluster-wide configuration. If the record is unreadable, the error is returned
 // in ConfigView.Err.
 func (o *Operator) Config(ctx context.Context) (ConfigView, error) {
-	now, err := o.read(ctx)
+	now, err := o.client.Read(ctx)
 	if err != nil {
 		return ConfigView{}, fmt.Errorf("could not read configuration: %w", err)
 	}
@@ -98,11 +99,11 @@ func (o *Operator) WriteConfig(ctx context.Context, read ConfigView, values map[
 		If:   []dcs.Guard{read.Record.Guard(key)},
 		Then: []dcs.Op{{Key: key, Value: stored.Encode(next)}},
 	}
-	err = o.commit(ctx, write{
-		what: what, previewed: true,
-		plan:    func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now stored.Cluster) bool { return now.Config.Value.Nonce == nonce },
-		lost:    func(_, now stored.Cluster) bool { return now.Config.Value.Version <= next.Version }, // versions only increase
+	err = o.client.Commit(ctx, operation.Write{
+		What: what, Previewed: true,
+		Plan:    func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		Applied: func(now stored.Cluster) bool { return now.Config.Value.Nonce == nonce },
+		Lost:    func(_, now stored.Cluster) bool { return now.Config.Value.Version <= next.Version }, // versions only increase
 	})
 	if err != nil && !errors.Is(err, dcs.ErrAmbiguous) {
 		return record.Config{}, err
@@ -156,13 +157,5 @@ func (v ConfigView) Waiting(version uint64) []string {
 
 // Rejects reports whether the node has reported that it cannot apply a version, or a part of it.
 func (n ConfigNode) Rejects(version uint64) bool {
-	return strings.HasPrefix(n.Problem, versionText(version))
+	return strings.HasPrefix(n.Problem, operation.VersionText(version))
 }
-
-// versionText returns the prefix that links a node's ConfigState.Problem to a version. The prefix
-// is stored and parsed, so it must not change.
-func versionText(version uint64) string { return fmt.Sprintf("version %d: ", version) }
-
-// ConfigProblem formats the reason why a node cannot apply a version, for
-// record.ConfigState.Problem.
-func ConfigProblem(version uint64, why string) string { return versionText(version) + why }

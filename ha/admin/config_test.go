@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/storefault"
 )
@@ -152,7 +153,7 @@ func TestAwaitConfig(t *testing.T) {
 				d.Put(map[string]any{d.keys.Member(host): stored.Member{Format: 1, Config: &record.ConfigState{Version: 1}}})
 			}
 			time.Sleep(time.Second)
-			d.Put(map[string]any{d.keys.Member("c"): stored.Member{Format: 1, Config: &record.ConfigState{Problem: admin.ConfigProblem(1, "too much")}}})
+			d.Put(map[string]any{d.keys.Member("c"): stored.Member{Format: 1, Config: &record.ConfigState{Problem: operation.ConfigProblem(1, "too much")}}})
 		}()
 		view, err := o.AwaitConfig(t.Context(), wrote.Version, func(waiting []string) { waited = append(waited, waiting) })
 		require.NoError(t, err)

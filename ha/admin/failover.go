@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -96,7 +97,7 @@ func (p FailoverPreview) Loss() *record.Loss {
 // PreviewFailover returns the state of the election and the result of deciding it manually. It
 // returns ErrRefused if a failover is not possible. It writes nothing.
 func (o *Operator) PreviewFailover(ctx context.Context, req FailoverRequest) (FailoverPreview, error) {
-	now, err := o.read(ctx)
+	now, err := o.client.Read(ctx)
 	if err != nil {
 		return FailoverPreview{}, fmt.Errorf("failover: %w", err)
 	}
@@ -208,7 +209,7 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	}
 	now := shown.now
 	keys := o.cfg.Keys
-	by = cmp.Or(by, defaultRequester)
+	by = cmp.Or(by, operation.DefaultRequester)
 	state := stored.FailoverState{
 		Format:         stored.Format,
 		ID:             nextElectionID(now),
@@ -219,10 +220,10 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 		QuorumRevision: uint64(now.Quorum.Revision),
 		Deadline:       record.Duration(o.cfg.Timing.ElectionTimeout),
 		Reason:         "requested by an operator",
-		Opened:         o.now(),
+		Opened:         o.client.Now(),
 		Cause:          string(election.CodeOperator),
 	}
-	guards := electionGuards(now, keys)
+	guards := operation.ElectionGuards(now, keys)
 	if clusterstate.ManualFailover(now) { // The coordinator of a replaced election continues with this one.
 		state.Requested = true
 		state.Candidate = shown.candidate
@@ -233,11 +234,11 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 	if shown.Deposes != "" {
 		txn = depose(now, keys, state)
 	}
-	err = o.commit(ctx, write{
-		what: "start an election", previewed: true,
-		plan:    func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now stored.Cluster) bool { return now.Failover.Value.Nonce == nonce },
-		lost:    func(_, now stored.Cluster) bool { return now.Failover.Value.ID <= state.ID }, // election IDs only increase
+	err = o.client.Commit(ctx, operation.Write{
+		What: "start an election", Previewed: true,
+		Plan:    func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		Applied: func(now stored.Cluster) bool { return now.Failover.Value.Nonce == nonce },
+		Lost:    func(_, now stored.Cluster) bool { return now.Failover.Value.ID <= state.ID }, // election IDs only increase
 	})
 	if err != nil {
 		return 0, err
@@ -249,17 +250,6 @@ func (o *Operator) OpenElection(ctx context.Context, shown FailoverPreview, by s
 // nextElectionID returns an ID above the last election and above every node's promised term.
 func nextElectionID(now stored.Cluster) uint64 {
 	return max(now.Failover.Value.ID, now.HighestPledge()) + 1
-}
-
-// electionGuards returns the guards for changing an election: there is no leader, and the election,
-// quorum and maintenance records are unchanged since they were read.
-func electionGuards(now stored.Cluster, keys record.Keys) []dcs.Guard {
-	return []dcs.Guard{
-		{Key: keys.Leader(), Absent: true},
-		now.Quorum.Guard(keys.Quorum()),
-		now.Failover.Guard(keys.FailoverState()),
-		now.Maintenance.Mode.Guard(keys.Maintenance()),
-	}
 }
 
 // DecideElection records the node that the preview shows as the winner of the election. It returns
@@ -277,14 +267,14 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 	}
 	now := shown.now
 	keys := o.cfg.Keys
-	by := cmp.Or(req.By, defaultRequester)
+	by := cmp.Or(req.By, operation.DefaultRequester)
 	state := clusterstate.WithWinner(now, election.Plan{
 		Code: election.CodeOperator, Winner: shown.Override.Winner, Why: fmt.Sprintf("%s chose %s", by, shown.Override.Winner.Node),
 	})
 	state.Report.By = by
 	state.Loss = shown.Loss()
 	txn := dcs.Txn{
-		If:   electionGuards(now, keys),
+		If:   operation.ElectionGuards(now, keys),
 		Then: []dcs.Op{{Key: keys.FailoverState(), Value: stored.Encode(state)}},
 	}
 	req.reserveTimelines(&txn, now, shown.Override.Position)
@@ -302,15 +292,15 @@ func (o *Operator) DecideElection(ctx context.Context, shown FailoverPreview, re
 	sameElection := func(now stored.Cluster) bool {
 		return now.Failover.Value.ID == state.ID && now.Failover.Value.Nonce == state.Nonce
 	}
-	err := o.commit(ctx, write{
-		what: "decide an election", previewed: true,
-		plan: func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now stored.Cluster) bool {
+	err := o.client.Commit(ctx, operation.Write{
+		What: "decide an election", Previewed: true,
+		Plan: func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		Applied: func(now stored.Cluster) bool {
 			stored := now.Failover.Value
 			decidedByRequester := stored.Report != nil && stored.Report.By == by
 			return sameElection(now) && stored.Winner == state.Winner && decidedByRequester
 		},
-		lost: func(_, now stored.Cluster) bool { return sameElection(now) }, // a winner is never replaced
+		Lost: func(_, now stored.Cluster) bool { return sameElection(now) }, // a winner is never replaced
 	})
 	if err == nil {
 		o.cfg.Logger.WarnContext(ctx, "election decided by an operator", "election", state.ID, "winner", state.Winner.String(), "by", by, "lossy", state.Loss != nil)

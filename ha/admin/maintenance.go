@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -61,8 +62,8 @@ func (s MaintenanceState) names(which func(MaintenanceNode) bool) []string {
 	return names
 }
 
-// MaintenanceOf extracts the MaintenanceState from a cluster's records.
-func MaintenanceOf(c stored.Cluster) MaintenanceState {
+// maintenanceOf extracts the MaintenanceState from a cluster's records.
+func maintenanceOf(c stored.Cluster) MaintenanceState {
 	s := MaintenanceState{
 		Mode: c.Maintenance.Mode.Value, Since: c.Maintenance.Since.Value, Primary: c.Maintenance.Master.Value,
 		Nodes: []MaintenanceNode{},
@@ -85,11 +86,11 @@ func MaintenanceOf(c stored.Cluster) MaintenanceState {
 
 // Maintenance reads the current maintenance state.
 func (o *Operator) Maintenance(ctx context.Context) (MaintenanceState, error) {
-	now, err := o.read(ctx)
+	now, err := o.client.Read(ctx)
 	if err != nil {
 		return MaintenanceState{}, fmt.Errorf("maintenance: %w", err)
 	}
-	return MaintenanceOf(now), nil
+	return maintenanceOf(now), nil
 }
 
 // EnableMaintenance tells all nodes not to change roles and not to start, stop or promote a server
@@ -105,8 +106,8 @@ func (o *Operator) Maintenance(ctx context.Context) (MaintenanceState, error) {
 // switchover and the target has not taken over yet.
 func (o *Operator) EnableMaintenance(ctx context.Context, by string) error {
 	o.awaitFollowers(ctx)
-	since := o.now()
-	err := o.commit(ctx, write{what: "enable maintenance", plan: func(now stored.Cluster) (dcs.Txn, error) {
+	since := o.client.Now()
+	err := o.client.Commit(ctx, operation.Write{What: "enable maintenance", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.enabling(now, since)
 	}})
 	if err == nil {
@@ -193,7 +194,7 @@ func (o *Operator) writeMaintenance(m stored.Maintenance, mode record.Maintenanc
 // primary when maintenance began has confirmed that its data matches the records; see
 // AwaitMaintenance. The call has no effect if maintenance mode is off or already ending.
 func (o *Operator) DisableMaintenance(ctx context.Context) error {
-	err := o.commit(ctx, write{what: "disable maintenance", plan: func(now stored.Cluster) (dcs.Txn, error) {
+	err := o.client.Commit(ctx, operation.Write{What: "disable maintenance", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		m := now.Maintenance
 		if !m.On() || m.Mode.Value == record.MaintenanceLeaving && m.Master.Value != "" {
 			return dcs.Txn{}, nil
@@ -216,7 +217,7 @@ func (o *Operator) DisableMaintenance(ctx context.Context) error {
 // It returns ErrRefused if that node's agent or PostgreSQL server is running. The node can then
 // confirm by itself, or must be stopped first.
 func (o *Operator) ForceMaintenanceOff(ctx context.Context) error {
-	err := o.commit(ctx, write{what: "force the end of maintenance", plan: func(now stored.Cluster) (dcs.Txn, error) {
+	err := o.client.Commit(ctx, operation.Write{What: "force the end of maintenance", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		m := now.Maintenance
 		if !m.On() {
 			return dcs.Txn{}, nil
@@ -259,7 +260,7 @@ func (o *Operator) AwaitMaintenance(ctx context.Context, on bool, progress func(
 			return false
 		}
 		before := state
-		state = MaintenanceOf(now)
+		state = maintenanceOf(now)
 		changed := !seen || before.Mode != state.Mode || !slices.Equal(before.Nodes, state.Nodes)
 		seen = true
 		if changed && progress != nil {

@@ -3,7 +3,6 @@ package admin
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"log/slog"
 	"sync"
@@ -13,10 +12,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
-	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/timing"
 )
 
@@ -24,17 +21,14 @@ import (
 // errors.Is.
 var (
 	// ErrRefused means that the request is not possible now. Nothing was written.
-	ErrRefused = errors.New("refused")
+	ErrRefused = operation.ErrRefused
 	// ErrOvertaken means that the awaited state can no longer be reached, because another client
 	// has made a conflicting request.
-	ErrOvertaken = errors.New("overtaken")
+	ErrOvertaken = operation.ErrOvertaken
 	// ErrNoSwitchover means that there is no switchover to cancel. It is returned together with
 	// ErrRefused.
 	ErrNoSwitchover = errors.New("no matching switchover is scheduled or in progress")
 )
-
-// defaultRequester is recorded for a request that does not name a user.
-const defaultRequester = "operator"
 
 // OperatorConfig configures an Operator. Store and Keys are required.
 type OperatorConfig struct {
@@ -61,40 +55,16 @@ type OperatorConfig struct {
 // concurrent use.
 type Operator struct {
 	cfg    OperatorConfig
-	reader *stored.Reader // caches records across repeated reads
+	client *operation.Client
 }
 
 // NewOperator validates cfg and returns an Operator. It does not contact the store.
 func NewOperator(cfg OperatorConfig) (*Operator, error) {
-	switch {
-	case cfg.Store == nil:
-		return nil, errors.New("operator: Store is required")
-	case cfg.Keys == (record.Keys{}):
-		return nil, errors.New("operator: Keys is required; see record.NewKeys")
-	}
-	cfg.Timing = cfg.Timing.Defaults()
-	if err := cfg.Timing.Validate(); err != nil {
-		return nil, fmt.Errorf("operator: %w", err)
-	}
-	cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger = defaults.Defaults(cfg.Clock, cfg.Wall, cfg.Rand, cfg.Logger)
-	return &Operator{cfg: cfg, reader: stored.NewReader(cfg.Keys)}, nil
-}
-
-// now returns the current time in the format used in records.
-func (o *Operator) now() string { return o.cfg.Wall().UTC().Format(time.RFC3339) }
-
-func (o *Operator) request(ctx context.Context, what string) (context.Context, context.CancelFunc) {
-	return timectx.With(ctx, o.cfg.Clock, o.cfg.Timing.Request, what)
-}
-
-func (o *Operator) read(ctx context.Context) (stored.Cluster, error) {
-	ctx, cancel := o.request(ctx, "reading the records")
-	defer cancel()
-	kvs, err := clusterstate.List(ctx, o.cfg.Store, o.cfg.Keys)
+	client, err := operation.NewClient(operation.Config(cfg))
 	if err != nil {
-		return stored.Cluster{}, err
+		return nil, err
 	}
-	return o.reader.Parse(kvs), nil
+	return &Operator{cfg: OperatorConfig(client.Config()), client: client}, nil
 }
 
 // watch calls the check callback with the current records after every change under the cluster's
@@ -120,7 +90,7 @@ func (o *Operator) watch(ctx context.Context, check func(stored.Cluster, error) 
 	defer stop()
 	defer context.AfterFunc(ctx, wake)()
 	for {
-		now, err := o.read(ctx)
+		now, err := o.client.Read(ctx)
 		switch {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)

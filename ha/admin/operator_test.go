@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/switchover"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/records"
 	"github.com/pghad/pghad/internal/test/storefault"
@@ -82,7 +83,7 @@ func TestNewOperator(t *testing.T) {
 	require.Equal(t, 35*time.Second, o.SwitchoverBound())
 }
 
-func TestCheckSwitchover(t *testing.T) {
+func TestSwitchoverIsRefused(t *testing.T) {
 	t.Parallel()
 	tests := []struct {
 		name   string
@@ -195,7 +196,8 @@ func TestCheckSwitchover(t *testing.T) {
 			if tt.change != nil {
 				d.Put(tt.change(d))
 			}
-			err := admin.CheckSwitchover(d.Records(), tt.to)
+			o, _ := d.operator("operator")
+			_, err := o.PreviewSwitchover(t.Context(), admin.SwitchoverRequest{To: tt.to})
 			if tt.want == "" {
 				require.NoError(t, err)
 				return
@@ -216,10 +218,10 @@ func TestPreviewSwitchover(t *testing.T) {
 		{Member: members[1], Streams: true, ReplayLag: 0x100, Priority: 1},
 		{Member: members[2], Streams: true, Lag: 0x1000000, ReplayLag: 0x2000000, Priority: 1},
 	}}, preview)
-	c, ok := preview.Candidate("c")
+	c, ok := admin.CandidateOf(preview, "c")
 	require.True(t, ok)
 	require.EqualValues(t, 0x1000000, c.Lag)
-	_, ok = preview.Candidate("a")
+	_, ok = admin.CandidateOf(preview, "a")
 	require.False(t, ok)
 
 	_, err = o.PreviewSwitchover(t.Context(), admin.SwitchoverRequest{From: "b"})
@@ -257,7 +259,7 @@ func TestPreviewNamesCopies(t *testing.T) {
 	})
 	preview, err := o.PreviewSwitchover(t.Context(), admin.SwitchoverRequest{To: "b"})
 	require.NoError(t, err)
-	require.Equal(t, []admin.CutCopy{{Node: "d", Progress: *from("10.0.0.1:5432")}}, preview.Copies)
+	require.Equal(t, []operation.CutCopy{{Node: "d", Progress: *from("10.0.0.1:5432")}}, preview.Copies)
 }
 
 func TestScheduleSwitchover(t *testing.T) {

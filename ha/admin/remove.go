@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -22,7 +23,7 @@ import (
 // that is not a standby cluster has no leader.
 func (o *Operator) RemoveNode(ctx context.Context, node, by string) error {
 	removal := stored.Removal{Format: stored.Format, By: by, At: o.cfg.Wall().UTC()}
-	err := o.commit(ctx, write{what: "remove " + node, plan: func(now stored.Cluster) (dcs.Txn, error) {
+	err := o.client.Commit(ctx, operation.Write{What: "remove " + node, Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.removing(now, node, removal)
 	}})
 	if err == nil {

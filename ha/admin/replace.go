@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
@@ -45,7 +46,7 @@ func nonVoter(now stored.Cluster, candidate string, known map[quorum.Member]pg.P
 // node's vote alone decides the next election, and the other nodes rejoin as its replicas. The new
 // history entry records the data loss; no node is the leader in the entry's term.
 func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req FailoverRequest) error {
-	by := cmp.Or(req.By, defaultRequester)
+	by := cmp.Or(req.By, operation.DefaultRequester)
 	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return err
@@ -63,7 +64,7 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 		Manager:    by,
 		Electorate: next.D(),
 		Winner:     winner,
-		Opened:     o.now(),
+		Opened:     o.client.Now(),
 		Loss:       shown.Loss(),
 		Reason:     fmt.Sprintf("%s chose the data of %s to replace all other copies", by, winner.Node),
 	}
@@ -81,7 +82,7 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 		term.Report.By = by
 	}
 	txn := dcs.Txn{
-		If: append(electionGuards(now, keys), now.History.Guard(keys.History())),
+		If: append(operation.ElectionGuards(now, keys), now.History.Guard(keys.History())),
 		Then: []dcs.Op{
 			{Key: keys.Quorum(), Value: stored.Encode(next)},
 			{Key: keys.FailoverState(), Value: stored.Encode(state)},
@@ -89,14 +90,14 @@ func (o *Operator) replace(ctx context.Context, shown FailoverPreview, req Failo
 		},
 	}
 	req.reserveTimelines(&txn, now, shown.Override.Position)
-	err = o.commit(ctx, write{
-		what: "record the replacement data", previewed: true,
-		plan: func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
-		applied: func(now stored.Cluster) bool {
+	err = o.client.Commit(ctx, operation.Write{
+		What: "record the replacement data", Previewed: true,
+		Plan: func(stored.Cluster) (dcs.Txn, error) { return txn, nil },
+		Applied: func(now stored.Cluster) bool {
 			_, ok := now.History.Value.Find(state.ID)
 			return ok
 		},
-		lost: func(before, now stored.Cluster) bool { return now.History.Revision == before.History.Revision },
+		Lost: func(before, now stored.Cluster) bool { return now.History.Revision == before.History.Revision },
 	})
 	if err == nil {
 		o.cfg.Logger.WarnContext(ctx, "operator chose one node's data to replace all other copies", "primary", winner.String(), "by", by)

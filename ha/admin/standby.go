@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
@@ -42,7 +43,7 @@ func (o *Operator) PromoteClusterWith(ctx context.Context, req PromotionRequest)
 	if err != nil {
 		return fmt.Errorf("promote the cluster: %w", err)
 	}
-	err = o.commit(ctx, write{what: "promote the cluster", plan: func(now stored.Cluster) (dcs.Txn, error) {
+	err = o.client.Commit(ctx, operation.Write{What: "promote the cluster", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.promotionTxn(now, nonce, req)
 	}})
 	if err == nil {
@@ -133,7 +134,7 @@ func (o *Operator) promotionTxn(now stored.Cluster, nonce string, req PromotionR
 		ID:       id,
 		Primary:  first.Primary.Node,
 		Timeline: newest + clusterstate.TimelineGap,
-		At:       o.now(),
+		At:       o.client.Now(),
 		Cause:    stored.CausePromoted,
 	}
 	term.Origin = stored.Origin(now.History.Value, now.Quorum.Value)
@@ -254,7 +255,7 @@ func (o *Operator) DemoteClusterWith(ctx context.Context, req DemotionRequest) e
 		At:            o.cfg.Wall().UTC(),
 		AllowDataLoss: req.AllowDataLoss,
 	}
-	return o.commit(ctx, write{what: "demote the cluster", plan: func(now stored.Cluster) (dcs.Txn, error) {
+	return o.client.Commit(ctx, operation.Write{What: "demote the cluster", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		return o.demoting(now, request)
 	}})
 }

@@ -36,7 +36,7 @@ func previewStandby(c stored.Cluster, req SwitchoverRequest) (SwitchoverPreview,
 	}
 	p.Candidates = standbyCandidates(c)
 	target, ok := switchover.Choose(p.Candidates, req.To)
-	if named, present := p.Candidate(req.To); present && named.NoFailover {
+	if named, present := p.candidate(req.To); present && named.NoFailover {
 		return refuse("%s has the nofailover tag", req.To)
 	}
 	switch {

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/defaults"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
@@ -52,17 +53,6 @@ type SwitchoverRequest struct {
 	AbandonSlots bool
 }
 
-// ErrNoStream means that a switchover was refused because the target is not streaming from the
-// primary, so a retry may succeed shortly. It is returned together with ErrRefused.
-var ErrNoStream = errors.New("no eligible replica is streaming from the primary")
-
-// CutCopy describes a running clone or rewind that reads from the primary. A switchover would
-// interrupt the operation, which would then have to start over.
-type CutCopy struct {
-	Node     string
-	Progress record.Progress
-}
-
 // SwitchoverPreview describes a switchover as it would happen now. The positions are the ones that
 // the primary last published.
 type SwitchoverPreview struct {
@@ -71,7 +61,7 @@ type SwitchoverPreview struct {
 	Timeline   pg.Timeline
 	Target     string                 // the node that would take over
 	Candidates []switchover.Candidate // all quorum members except the primary, sorted by name
-	Copies     []CutCopy              // the clones and rewinds that would be interrupted, sorted by node
+	Copies     []operation.CutCopy    // the clones and rewinds that would be interrupted, sorted by node
 	// LocalSlots lists the primary's logical replication slots that no other node can have.
 	LocalSlots []string
 	// Standby is true in a standby cluster. From is then the standby leader, there is no term, and
@@ -79,8 +69,8 @@ type SwitchoverPreview struct {
 	Standby bool
 }
 
-// Candidate returns the candidate with the given node name.
-func (p SwitchoverPreview) Candidate(node string) (switchover.Candidate, bool) {
+// candidate returns the candidate with the given node name.
+func (p SwitchoverPreview) candidate(node string) (switchover.Candidate, bool) {
 	i := slices.IndexFunc(p.Candidates, func(c switchover.Candidate) bool { return c.Member.Node == node })
 	if i < 0 {
 		return switchover.Candidate{}, false
@@ -104,7 +94,7 @@ func (o *Operator) PreviewSwitchover(ctx context.Context, req SwitchoverRequest)
 	if err := o.checkTime(req); err != nil {
 		return SwitchoverPreview{}, err
 	}
-	now, err := o.read(ctx)
+	now, err := o.client.Read(ctx)
 	if err != nil {
 		return SwitchoverPreview{}, fmt.Errorf("switchover: %w", err)
 	}
@@ -123,13 +113,6 @@ func (o *Operator) checkTime(req SwitchoverRequest) error {
 			req.At.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}
 	return nil
-}
-
-// CheckSwitchover returns an error that wraps ErrRefused if a switchover to the given node is not
-// possible now. An empty name means the best candidate.
-func CheckSwitchover(records stored.Cluster, to string) error {
-	_, err := previewSwitchover(records, SwitchoverRequest{To: to})
-	return err
 }
 
 func previewSwitchover(c stored.Cluster, req SwitchoverRequest) (SwitchoverPreview, error) {
@@ -183,22 +166,22 @@ func previewSwitchover(c stored.Cluster, req SwitchoverRequest) (SwitchoverPrevi
 	return p, nil
 }
 
-// noStreamError makes an error match ErrNoStream without changing its message.
+// noStreamError makes an error match operation.ErrNoStream without changing its message.
 type noStreamError struct{ error }
 
-func (e noStreamError) Unwrap() []error { return []error{e.error, ErrNoStream} }
+func (e noStreamError) Unwrap() []error { return []error{e.error, operation.ErrNoStream} }
 
 // copiesFrom returns the clones and rewinds that use the given node as their source.
-func copiesFrom(c stored.Cluster, node string) []CutCopy {
+func copiesFrom(c stored.Cluster, node string) []operation.CutCopy {
 	source, present := c.Member(node)
 	host, port, err := source.Address()
 	if !present || err != nil {
 		return nil
 	}
-	var copies []CutCopy
+	var copies []operation.CutCopy
 	for _, h := range c.Members {
 		if at := h.Value.Progress; at != nil && at.From == net.JoinHostPort(host, strconv.Itoa(port)) {
-			copies = append(copies, CutCopy{h.Name, *at})
+			copies = append(copies, operation.CutCopy{Node: h.Name, Progress: *at})
 		}
 	}
 	return copies
@@ -272,11 +255,11 @@ func (o *Operator) ScheduleSwitchover(ctx context.Context, req SwitchoverRequest
 	if id, err = defaults.Nonce(o.cfg.Rand); err != nil {
 		return "", err
 	}
-	err = o.commit(ctx, write{
-		what:    "request a switchover",
-		plan:    func(now stored.Cluster) (dcs.Txn, error) { return o.scheduling(now, req, id) },
-		applied: func(now stored.Cluster) bool { return now.Switchover.Value.ID == id },
-		lost:    func(before, now stored.Cluster) bool { return now.Switchover.Revision == before.Switchover.Revision },
+	err = o.client.Commit(ctx, operation.Write{
+		What:    "request a switchover",
+		Plan:    func(now stored.Cluster) (dcs.Txn, error) { return o.scheduling(now, req, id) },
+		Applied: func(now stored.Cluster) bool { return now.Switchover.Value.ID == id },
+		Lost:    func(before, now stored.Cluster) bool { return now.Switchover.Revision == before.Switchover.Revision },
 	})
 	if err == nil {
 		when := "now"
@@ -302,10 +285,10 @@ func (o *Operator) scheduling(now stored.Cluster, req SwitchoverRequest, id stri
 	keys := o.cfg.Keys
 	request := stored.Switchover{
 		Format: stored.Format, Hostname: preview.From, Timeline: preview.Timeline, Destination: req.To,
-		ID: id, By: req.By, At: o.now(), Prepare: record.Duration(req.Prepare), Timeout: record.Duration(req.Timeout),
+		ID: id, By: req.By, At: o.client.Now(), Prepare: record.Duration(req.Prepare), Timeout: record.Duration(req.Timeout),
 		AbandonSlots: req.AbandonSlots,
 	}
-	if target, _ := preview.Candidate(preview.Target); preview.Standby {
+	if target, _ := preview.candidate(preview.Target); preview.Standby {
 		request.Target = target.Member
 	}
 	lock, leader := leaderLock(now)
@@ -342,17 +325,17 @@ func (o *Operator) CancelSwitchover(ctx context.Context, id, by string) error {
 		reason += ", by " + by
 	}
 	reason += " (" + nonce[:8] + ")" // identifies this cancellation
-	err = o.commit(ctx, write{
-		what: "cancel a switchover",
-		plan: func(now stored.Cluster) (dcs.Txn, error) {
+	err = o.client.Commit(ctx, operation.Write{
+		What: "cancel a switchover",
+		Plan: func(now stored.Cluster) (dcs.Txn, error) {
 			id = cmp.Or(id, now.Switchover.Value.ID)
 			return o.cancelling(now, id, reason)
 		},
-		applied: func(now stored.Cluster) bool {
+		Applied: func(now stored.Cluster) bool {
 			return now.SwitchoverState.Value == record.SwitchoverFailed && now.Switchover.Value.Reason == reason
 		},
 		// A canceled switchover is never started.
-		lost: func(_, now stored.Cluster) bool { return now.Switchover.Value.ID == id },
+		Lost: func(_, now stored.Cluster) bool { return now.Switchover.Value.ID == id },
 	})
 	if err == nil {
 		o.cfg.Logger.InfoContext(ctx, "switchover canceled", "id", id, "by", by)
@@ -497,7 +480,7 @@ func (o *Operator) unchanged(ctx context.Context, now stored.Cluster) bool {
 	if holder.Held() {
 		leader = dcs.Held(lock, holder.Created)
 	}
-	return o.sendOnce(ctx, "verify the switchover records", dcs.Txn{If: []dcs.Guard{
+	return o.client.SendOnce(ctx, "verify the switchover records", dcs.Txn{If: []dcs.Guard{
 		leader,
 		now.SwitchoverState.Guard(keys.SwitchoverState()),
 		now.Switchover.Guard(keys.SwitchoverMaster()),

@@ -71,7 +71,7 @@ func setFailoverMode(ctx context.Context, _ *simulation, d *console, args []stri
 // recordDeparture implements "depart NODE". A departure ends the cluster for good, so a plan can
 // only check that it is refused.
 func recordDeparture(ctx context.Context, s *simulation, d *console, args []string) error {
-	return d.retry(ctx, func(ctx context.Context) error { return d.cmd.RecordDeparture(ctx, s.member(args[0])) })
+	return d.retry(ctx, func(ctx context.Context) error { return d.ops.RecordDeparture(ctx, s.member(args[0])) })
 }
 
 func deposeLeader(ctx context.Context, _ *simulation, d *console, _ []string) error {

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -44,16 +45,21 @@ type console struct {
 	env   Env
 	keys  record.Keys
 	cmd   *admin.Operator
+	ops   *operation.Client
 }
 
 func newConsole(a *agent, env Env, keys record.Keys, timing ha.Timing) (*console, error) {
-	cmd, err := admin.NewOperator(admin.OperatorConfig{
+	ops, err := operation.NewClient(operation.Config{
 		Store: env.Store, Keys: keys, Timing: timing, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &console{agent: a, env: env, keys: keys, cmd: cmd}, nil
+	cmd, err := admin.NewOperator(admin.OperatorConfig(ops.Config()))
+	if err != nil {
+		return nil, err
+	}
+	return &console{agent: a, env: env, keys: keys, cmd: cmd, ops: ops}, nil
 }
 
 // operatorTimeout is how long an operator keeps retrying a command.
@@ -151,14 +157,14 @@ func (d *console) failoverWith(ctx context.Context, req admin.FailoverRequest, o
 // operator excludes the unresponsive nodes if each of them is permanently down or now has a
 // different incarnation.
 func (d *console) rebuild(ctx context.Context, off func(node string) bool) error {
-	req := admin.RebuildRequest{By: d.agent.Name}
+	req := operation.RebuildRequest{By: d.agent.Name}
 	for {
-		p, err := d.cmd.ProposeRecords(ctx, req)
+		p, err := d.ops.ProposeRecords(ctx, req)
 		if err != nil && !slices.ContainsFunc(p.Silent, func(node string) bool { return !off(node) && !slices.Contains(p.Said, node) }) {
 			req.Without = p.Silent
 		}
 		if err == nil {
-			err = d.cmd.WriteRecords(ctx, p)
+			err = d.ops.WriteRecords(ctx, p)
 		}
 		if err == nil || errors.Is(err, ErrDead) {
 			return err

@@ -15,10 +15,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
@@ -129,7 +129,7 @@ func (s *simulation) event() {
 	case 3:
 		s.elect(other, stored.CauseFailover, 1)
 		s.replace(other, "a")
-		s.operate(other, func(o *admin.Operator) error { return o.FinishGeneration(s.t.Context()) })
+		s.operate(other, func(o *operation.Client) error { return o.FinishGeneration(s.t.Context()) })
 	case 4:
 		if s.healthy == nil {
 			s.elect(s.own, stored.CauseFailover, 1)
@@ -257,7 +257,7 @@ func (s *simulation) elect(at *site, cause stored.Cause, leap uint64) {
 }
 
 // operate runs an operator's command on a store that holds the records of a site.
-func (s *simulation) operate(at *site, command func(*admin.Operator) error) {
+func (s *simulation) operate(at *site, command func(*operation.Client) error) {
 	ctx, keys, now := s.t.Context(), at.now.Keys, at.now
 	backend := memory.New(memory.Config{})
 	store := backend.Client("operator")
@@ -275,7 +275,7 @@ func (s *simulation) operate(at *site, command func(*admin.Operator) error) {
 	}
 	_, err := store.Commit(ctx, dcs.Txn{Then: ops})
 	require.NoError(s.t, err)
-	o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys, Wall: s.wall})
+	o, err := operation.NewClient(operation.Config{Store: store, Keys: keys, Wall: s.wall})
 	require.NoError(s.t, err)
 	require.NoError(s.t, command(o))
 	kvs, err := store.List(ctx, keys.Prefix())
@@ -291,11 +291,11 @@ func (s *simulation) replace(at *site, name string, after ...uint64) quorum.Memb
 		at.data.system = s.nonce()
 	}
 	s.logf("%s is replaced by %v", at.name, at.data)
-	r := admin.Replacement{
+	r := operation.Replacement{
 		Nonce: s.nonce(), Cause: record.GenerationRestored, Member: quorum.Member{Node: name, Incarnation: s.nonce()},
 		SystemID: at.data.system, Timeline: 1, After: slices.Max(append(after, 0)),
 	}
-	s.operate(at, func(o *admin.Operator) error {
+	s.operate(at, func(o *operation.Client) error {
 		_, err := o.ReplaceData(s.t.Context(), r)
 		return err
 	})
@@ -324,7 +324,7 @@ func (s *simulation) replaceOn(n *node) {
 		copied := &site{name: "snapshot", now: s.own.now, data: s.own.data}
 		copied.now.Status.Value = stored.Status{Format: 1, Committed: stored.Committed{Term: n.state.Pledge, Position: at(1, 100)}}
 		s.replace(copied, "a")
-		s.operate(copied, func(o *admin.Operator) error { return o.FinishGeneration(s.t.Context()) })
+		s.operate(copied, func(o *operation.Client) error { return o.FinishGeneration(s.t.Context()) })
 		f := s.facts(n)
 		f.Records, f.State.Committed = copied.now, committedAt(n.state.Pledge, at(1, 200))
 		s.assert(errors.Is(safeguard.Next(f).Wait, safeguard.ErrForeign), "data is not protected from a copy of the store")
@@ -335,7 +335,7 @@ func (s *simulation) finish() {
 	if s.healthy == nil && s.own.now.Generation.Value.Number > 0 {
 		s.logf("--finish")
 		s.finished[s.own.data.generation] = true
-		s.operate(s.own, func(o *admin.Operator) error { return o.FinishGeneration(s.t.Context()) })
+		s.operate(s.own, func(o *operation.Client) error { return o.FinishGeneration(s.t.Context()) })
 	}
 }
 

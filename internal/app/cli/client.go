@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -154,6 +155,20 @@ func (a *app) openOperator(ctx context.Context, flags clientFlags) (*client, *ad
 	return c, o, nil
 }
 
+// openOperations is like openOperator, for the operations that package admin does not export.
+func (a *app) openOperations(ctx context.Context, flags clientFlags) (*client, *operation.Client, error) {
+	c, err := a.open(ctx, flags)
+	if err != nil {
+		return nil, nil, err
+	}
+	o, err := c.operations(ctx)
+	if err != nil {
+		c.close()
+		return nil, nil, err
+	}
+	return c, o, nil
+}
+
 func (c *client) close() { _ = c.store.Close() } // the result no longer depends on the store
 
 // records reads the cluster's records.
@@ -213,6 +228,16 @@ func reasonOf(err error) string {
 		return strings.TrimSuffix(text[at:], `")`) // gRPC quotes the error
 	}
 	return text
+}
+
+// operations is like operator, for the operations that package admin does not export.
+func (c *client) operations(ctx context.Context) (*operation.Client, error) {
+	stores.SelectEndpoint(ctx, c.cfg, c.store)
+	keys, err := record.NewKeys(c.cfg.Namespace, c.cfg.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	return operation.NewClient(operation.Config{Store: c.store, Keys: keys, Timing: c.cfg.Timing.HA()})
 }
 
 // operator returns an Operator for the cluster, on a working endpoint of the store if there is one.

@@ -51,7 +51,7 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 	if err := a.checkCanConfirm(yes); err != nil {
 		return err
 	}
-	c, o, err := a.openOperator(ctx, flags)
+	c, o, err := a.openOperations(ctx, flags)
 	if err != nil {
 		return err
 	}

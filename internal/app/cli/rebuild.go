@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/operation"
 )
 
 // rebuildFlags holds the flags of rebuild-records.
@@ -65,7 +65,7 @@ type rebuildOutcome struct {
 }
 
 func (a *app) runRebuild(ctx context.Context, flags rebuildFlags) error {
-	c, o, err := a.openOperator(ctx, flags.clientFlags)
+	c, o, err := a.openOperations(ctx, flags.clientFlags)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (a *app) runRebuild(ctx context.Context, flags rebuildFlags) error {
 	if err := a.checkCanConfirm(flags.yes); err != nil {
 		return err
 	}
-	p, err := o.ProposeRecords(ctx, admin.RebuildRequest{By: a.by(), Without: flags.without})
+	p, err := o.ProposeRecords(ctx, operation.RebuildRequest{By: a.by(), Without: flags.without})
 	if err != nil {
 		return c.words(ctx, err)
 	}

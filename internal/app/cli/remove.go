@@ -130,7 +130,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	isDownMember := func(m clusterstate.StoreMember) bool { return m.Node == node && !m.Responds }
 	hasDownMember := reading.Store != nil && slices.ContainsFunc(reading.Store.Members, isDownMember)
 	if hasDownMember && !slices.Contains(clusterstate.Nodes(records), node) {
-		return a.finishRemoval(ctx, c, o, removed{Node: node}, credentials, true) // The node has joined only the store.
+		return a.finishRemoval(ctx, c, removed{Node: node}, credentials, true) // The node has joined only the store.
 	}
 	err = o.RemoveNode(ctx, node, a.by())
 	// The records of a node that was just stopped can outlive it, and a failover may be in progress.
@@ -154,7 +154,7 @@ func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) err
 	if err != nil {
 		return c.words(ctx, err)
 	}
-	return a.finishRemoval(ctx, c, o, result, credentials, reading.Store != nil)
+	return a.finishRemoval(ctx, c, result, credentials, reading.Store != nil)
 }
 
 // ownService reports whether the node is this host's pghad.service, and the user may stop it.
@@ -181,7 +181,7 @@ func (a *app) awaitRemoval(ctx context.Context, c *client, o *admin.Operator, no
 
 // finishRemoval removes the node's member of the embedded etcd, if any, revokes its certificates, and
 // reports the result.
-func (a *app) finishRemoval(ctx context.Context, c *client, o *admin.Operator, result removed, credentials hostCredentials, hasEtcdMember bool) error {
+func (a *app) finishRemoval(ctx context.Context, c *client, result removed, credentials hostCredentials, hasEtcdMember bool) error {
 	node := result.Node
 	if hasEtcdMember {
 		if err := embedded.Remove(ctx, c.cfg, node); err != nil && !errors.Is(err, embedded.ErrNoMember) {
@@ -190,6 +190,10 @@ func (a *app) finishRemoval(ctx context.Context, c *client, o *admin.Operator, r
 	}
 	// This comes last, because on the node's own host it ends this command's access to the store.
 	if credentials.revocable {
+		o, err := c.operations(ctx)
+		if err != nil {
+			return err
+		}
 		if err := o.RevokeCertificates(ctx, node); err != nil {
 			return &outcomeError{code: ExitFailed, err: fmt.Errorf("removed %s, but could not revoke its certificates: %w; run pghad remove %[1]s again on another node", node, err)}
 		}

@@ -119,7 +119,7 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 
 // finishReplacement implements --finish of the given command.
 func (a *app) finishReplacement(ctx context.Context, flags replaceFlags, command string) error {
-	c, o, err := a.openOperator(ctx, flags.clientFlags)
+	c, o, err := a.openOperations(ctx, flags.clientFlags)
 	if err != nil {
 		return err
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -198,7 +199,7 @@ const defaultCatchUpTimeout = time.Minute
 func (a *app) previewSwitchover(ctx context.Context, o *admin.Operator, req admin.SwitchoverRequest, limit time.Duration) (admin.SwitchoverPreview, error) {
 	for begun := time.Now(); ; {
 		preview, err := o.PreviewSwitchover(ctx, req)
-		if !errors.Is(err, admin.ErrNoStream) || time.Since(begun) >= limit || timectx.Pause(ctx, limit/50) != nil {
+		if !errors.Is(err, operation.ErrNoStream) || time.Since(begun) >= limit || timectx.Pause(ctx, limit/50) != nil {
 			return preview, err
 		}
 	}
@@ -222,7 +223,12 @@ func (a *app) announce(c *client, p admin.SwitchoverPreview, req admin.Switchove
 	if req.Timeout == 0 && !p.Standby {
 		timeout += " without progress"
 	}
-	target, _ := p.Candidate(p.Target)
+	var target switchover.Candidate
+	for _, candidate := range p.Candidates {
+		if candidate.Member.Node == p.Target {
+			target = candidate
+		}
+	}
 	if p.Standby {
 		a.sayf("standby cluster %s: %s will replace %s as the standby leader, and the other nodes will stream from %s", c.cfg.Cluster, p.Target, p.From, p.Target)
 		a.sayf("  to        %s: %s", p.Target, lagText(target))

@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/major"
@@ -162,14 +163,18 @@ func (j *Journal) recordDeparture(ctx context.Context) (next Phase, _ error) {
 		if err != nil {
 			return err
 		}
-		operator, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys, Timing: cfg.Timing.HA()})
+		client, err := operation.NewClient(operation.Config{Store: store, Keys: keys, Timing: cfg.Timing.HA()})
+		if err != nil {
+			return err
+		}
+		operator, err := admin.NewOperator(admin.OperatorConfig(client.Config()))
 		if err != nil {
 			return err
 		}
 		if j.Phase == prepared {
 			next = j.orFail(j.prepareRecord(ctx, operator), recording, Managed)
 		} else {
-			err := operator.RecordDeparture(ctx, j.Primary)
+			err := client.RecordDeparture(ctx, j.Primary)
 			if err != nil && !errors.Is(err, admin.ErrRefused) {
 				return err // This attempt or an earlier one may have taken effect.
 			}

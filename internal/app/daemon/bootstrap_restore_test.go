@@ -11,8 +11,8 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
@@ -28,7 +28,7 @@ func TestBootstrapYieldsToRestore(t *testing.T) {
 	cfg, _ := nodeConfig(t, endpoint)
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	require.NoError(t, err)
-	operator, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys})
+	operator, err := operation.NewClient(operation.Config{Store: store, Keys: keys})
 	require.NoError(t, err)
 	require.NoError(t, operator.Announce(t.Context(), "restorer", "restored to the end of the archive", "jo"))
 

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/configkey"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -270,7 +271,7 @@ func (s *settings) refuse(ctx context.Context, stored record.Config, why error) 
 	}
 	text = strings.ReplaceAll(text, "\n", "; ")
 	if stored.Version > s.cached.Accepted.Version {
-		text = admin.ConfigProblem(stored.Version, text)
+		text = operation.ConfigProblem(stored.Version, text)
 		refused := record.ConfigState{Version: stored.Version, Nonce: stored.Nonce, Problem: text}
 		s.saveCache(ctx, localnode.CachedConfig{Accepted: s.cached.Accepted, Held: s.cached.Held, Refused: refused})
 	}

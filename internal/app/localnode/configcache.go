@@ -8,11 +8,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/exposure"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -64,7 +64,7 @@ func (k CachedConfig) HeldProblem() string {
 	if k.Held == nil {
 		return ""
 	}
-	return admin.ConfigProblem(k.Accepted.Version, "the store is unprotected, so its changes of "+exposure.AccessKeys+" wait; "+
+	return operation.ConfigProblem(k.Accepted.Version, "the store is unprotected, so its changes of "+exposure.AccessKeys+" wait; "+
 		"review them with pghad show-config --record --show-secrets, and then protect the store or set trusted_network: true")
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -94,7 +95,7 @@ func newWork(cfg *config.Config, node *journal.Node, cause record.GenerationCaus
 		return work, err
 	}
 	work.Phase = journal.Placing
-	work.Replacement = admin.Replacement{
+	work.Replacement = operation.Replacement{
 		Nonce: rand.Text(), Cause: cause, Member: quorum.Member{Node: cfg.Node, Incarnation: strings.ToLower(rand.Text()[:8])},
 		Promised: state.Pledge, What: what, By: by,
 	}
@@ -165,7 +166,7 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 // the agent checks the records before the new data takes effect, and until then the old data is
 // only renamed.
 //
-// It also returns the last term of the cluster, which has ended; see admin.Replacement.LastTerm.
+// It also returns the last term of the cluster, which has ended; see operation.Replacement.LastTerm.
 func (r *replacer) requireStopped(ctx context.Context, work journal.Work) (_ *stored.Cluster, last stored.Term, _ error) {
 	const what = "data replacement"
 	if statedir.AgentRunning(r.cfg) {

@@ -10,10 +10,10 @@ import (
 
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -30,7 +30,7 @@ type onlineReplacement struct {
 	// cleanUp, if set, deletes temporary files.
 	cleanUp func() error
 
-	operator  *admin.Operator
+	operator  *operation.Client
 	deadline  time.Time
 	drainErr  error // why the primary was not drained, or the result of stages.drained
 	step      atomic.Pointer[string]

@@ -9,13 +9,13 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
@@ -25,7 +25,7 @@ type pendingReplacement struct {
 	cfg      *config.Config
 	store    dcs.Store
 	node     *journal.Node
-	operator *admin.Operator
+	operator *operation.Client
 	locker   *lock.Locker // nil until the node tries to take the claim
 	logger   *slog.Logger
 
@@ -246,10 +246,10 @@ func (p *pendingReplacement) read(ctx context.Context, work journal.Work) (now s
 	return now, voidReason(work.Replacement, *p.first, now), nil
 }
 
-// voidReason extends admin.Replacement.VoidReason with evidence that needs two readings of the
+// voidReason extends operation.Replacement.VoidReason with evidence that needs two readings of the
 // records. The command has verified that the last primary had stopped, but a firewall can make a
 // running primary look stopped. Only a running primary updates its status.
-func voidReason(r admin.Replacement, first, now stored.Cluster) string {
+func voidReason(r operation.Replacement, first, now stored.Cluster) string {
 	if reason := r.VoidReason(now); reason != "" {
 		return reason
 	}

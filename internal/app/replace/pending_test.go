@@ -5,9 +5,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -33,7 +33,7 @@ func TestPrimaryNotStopped(t *testing.T) {
 func TestRunningPrimaryVoidsRestore(t *testing.T) {
 	t.Parallel()
 	last := stored.Term{ID: 7, Primary: "a"}
-	restore := admin.Replacement{Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: "b"}, LastTerm: last}
+	restore := operation.Replacement{Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: "b"}, LastTerm: last}
 	first := stored.Cluster{Leader: stored.Lock{Holder: "a", Created: 1}}
 	first.Quorum.Value.Version, first.History.Value = 1, stored.History{last}
 	first.Status = record.Rec[stored.Status]{Value: stored.Status{Term: 7, Leader: "a"}, Revision: 10}

@@ -8,13 +8,13 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/app/sdnotify"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -122,10 +122,10 @@ func controllerOpener(cfg *config.Config, host Host, logger *slog.Logger) func(m
 	}
 }
 
-func operatorOf(cfg *config.Config, store dcs.Store, logger *slog.Logger) (*admin.Operator, error) {
+func operatorOf(cfg *config.Config, store dcs.Store, logger *slog.Logger) (*operation.Client, error) {
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {
 		return nil, cfg.Problem("cluster", err.Error())
 	}
-	return admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys, Timing: cfg.Timing.HA(), Logger: logger})
+	return operation.NewClient(operation.Config{Store: store, Keys: keys, Timing: cfg.Timing.HA(), Logger: logger})
 }

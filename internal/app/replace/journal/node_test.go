@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
@@ -180,7 +181,7 @@ func TestAbandon(t *testing.T) {
 		n := m.open()
 		made, control := m.data+".made", filepath.Join(m.data, "global", "pg_control")
 		require.NoError(t, os.MkdirAll(made, 0o700))
-		work := journal.Work{Phase: phase, Made: made, Shared: true, Replacement: admin.Replacement{Cause: record.GenerationUpgraded}}
+		work := journal.Work{Phase: phase, Made: made, Shared: true, Replacement: operation.Replacement{Cause: record.GenerationUpgraded}}
 		require.NoError(t, n.Start(records(t, "ours", 0, ""), work))
 		require.NoError(t, os.Rename(control, control+".old")) // as pg_upgrade --link does
 		if phase == journal.Placing {
@@ -218,7 +219,7 @@ func TestInterruptedCopyIsDiscarded(t *testing.T) {
 		require.NoError(t, os.Mkdir(filepath.Join(m.data, "pg_tblspc"), 0o700))
 		require.NoError(t, os.Symlink(space, filepath.Join(m.data, "pg_tblspc", "16384")))
 		n := m.open()
-		work := journal.Work{Phase: journal.Placing, Backup: &pgctl.Backup{}, Replacement: admin.Replacement{Cause: record.GenerationRestored}}
+		work := journal.Work{Phase: journal.Placing, Backup: &pgctl.Backup{}, Replacement: operation.Replacement{Cause: record.GenerationRestored}}
 		require.NoError(t, n.StartWithoutStore(work))
 		_, err := n.Proceed(t.Context(), work)
 		require.Error(t, err)
@@ -245,7 +246,7 @@ func TestAbandonUndo(t *testing.T) {
 	m.fill("restored")
 	n := m.open()
 	defer n.Close()
-	work := journal.Work{Phase: journal.Placing, Number: 1, Back: 0, Replacement: admin.Replacement{Cause: record.GenerationUndone}}
+	work := journal.Work{Phase: journal.Placing, Number: 1, Back: 0, Replacement: operation.Replacement{Cause: record.GenerationUndone}}
 	require.NoError(t, n.Start(now, work))
 	work, err := n.Proceed(t.Context(), work)
 	require.NoError(t, err)
@@ -263,7 +264,7 @@ func TestVoidUpgrade(t *testing.T) {
 	n := m.open()
 	defer n.Close()
 	now, made, control := records(t, "ours", 0, ""), m.data+".made", filepath.Join(m.data, "global", "pg_control")
-	work := journal.Work{Phase: journal.Placing, Made: made, Shared: true, Replacement: admin.Replacement{
+	work := journal.Work{Phase: journal.Placing, Made: made, Shared: true, Replacement: operation.Replacement{
 		Cause: record.GenerationUpgraded, Before: quorum.Member{Node: "b", Incarnation: "1"},
 	}}
 	member{t, m.cfg, made}.fill("upgraded")
@@ -313,7 +314,7 @@ func TestRetireResumes(t *testing.T) {
 // any files of the new data in addition to the data directory.
 func (m member) restored(n *journal.Node, last stored.Term, more func()) journal.Work {
 	m.t.Helper()
-	work := journal.Work{Phase: journal.Placing, Backup: &pgctl.Backup{}, Replacement: admin.Replacement{
+	work := journal.Work{Phase: journal.Placing, Backup: &pgctl.Backup{}, Replacement: operation.Replacement{
 		Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: m.cfg.Node, Incarnation: "new"}, LastTerm: last,
 	}}
 	require.NoError(m.t, n.StartWithoutStore(work))

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/major"
@@ -26,8 +27,8 @@ import (
 
 // Work describes a replacement that is in progress on this node.
 type Work struct {
-	Phase       Phase             `json:"phase"`
-	Replacement admin.Replacement `json:"replacement"`
+	Phase       Phase                 `json:"phase"`
+	Replacement operation.Replacement `json:"replacement"`
 	// Number is the generation of the old data.
 	Number uint64 `json:"number"`
 	// Made is the directory in which pg_upgrade or an online restore builds the new data. Shared is
@@ -334,7 +335,7 @@ func restoreControlFile(dataDir string) error {
 // errNotBegun means that a caller tried to skip Start, and with it the safety check.
 var errNotBegun = errors.New("the data replacement was not started on this node")
 
-// VoidError is the reason why a replacement is void; see [admin.Replacement.VoidReason].
+// VoidError is the reason why a replacement is void; see [operation.Replacement.VoidReason].
 type VoidError string
 
 func (e VoidError) Error() string { return "the data replacement is void: " + string(e) }
@@ -505,7 +506,7 @@ func (n *Node) LocalWALDirs(current string) (directories []string, _ error) {
 }
 
 // describe completes r with the system identifier, version and timeline of the new data.
-func (n *Node) describe(r admin.Replacement) (admin.Replacement, error) {
+func (n *Node) describe(r operation.Replacement) (operation.Replacement, error) {
 	disk, err := n.keeper.Inspect()
 	if err != nil {
 		return r, fmt.Errorf("could not inspect the new data: %w", err)
@@ -549,7 +550,7 @@ func (n *Node) MayRecord(now stored.Cluster) error {
 // records again, because the agent may have been started with different settings than the command
 // that began the replacement. It fails with admin.ErrRefused if the records belong to another
 // cluster or are stale, or if ReplaceData refuses, and with a VoidError if the replacement is void.
-func (n *Node) Record(ctx context.Context, o *admin.Operator, records func() (stored.Cluster, error), w Work) error {
+func (n *Node) Record(ctx context.Context, o *operation.Client, records func() (stored.Cluster, error), w Work) error {
 	now, err := records()
 	if err != nil {
 		return err

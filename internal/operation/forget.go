@@ -1,4 +1,4 @@
-package admin
+package operation
 
 import (
 	"context"
@@ -15,8 +15,8 @@ import (
 // and no node mistakes the cluster for a new one in the meantime.
 //
 // It returns ErrRefused if a node is running or if the records now belong to another cluster.
-func (o *Operator) ForgetCluster(ctx context.Context, systemID string) (deleted int, err error) {
-	now, err := o.read(ctx)
+func (c *Client) ForgetCluster(ctx context.Context, systemID string) (deleted int, err error) {
+	now, err := c.Read(ctx)
 	if err != nil {
 		return 0, fmt.Errorf("forget the cluster: %w", err)
 	}
@@ -30,22 +30,22 @@ func (o *Operator) ForgetCluster(ctx context.Context, systemID string) (deleted 
 	case now.Initialize.Value != systemID:
 		return 0, fmt.Errorf("forgetting the cluster %w: the records now belong to system identifier %s", ErrRefused, now.Initialize.Value)
 	}
-	kvs, err := clusterstate.List(ctx, o.cfg.Store, o.cfg.Keys)
+	kvs, err := clusterstate.List(ctx, c.cfg.Store, c.cfg.Keys)
 	if err != nil {
 		return 0, fmt.Errorf("forget the cluster: %w", err)
 	}
-	initialize := record.Rec[string]{Revision: now.Initialize.Revision}.Guard(o.cfg.Keys.Initialize())
+	initialize := record.Rec[string]{Revision: now.Initialize.Revision}.Guard(c.cfg.Keys.Initialize())
 	for _, kv := range kvs {
 		if kv.Key == initialize.Key {
 			continue
 		}
-		if err := o.forget(ctx, kv.Key, initialize, dcs.Guard{Key: o.cfg.Keys.Leader(), Absent: true}); err != nil {
+		if err := c.forget(ctx, kv.Key, initialize, dcs.Guard{Key: c.cfg.Keys.Leader(), Absent: true}); err != nil {
 			return deleted, err
 		}
 		deleted++
 	}
 	if now.Initialize.Exists() {
-		if err := o.forget(ctx, initialize.Key, initialize); err != nil {
+		if err := c.forget(ctx, initialize.Key, initialize); err != nil {
 			return deleted, err
 		}
 		deleted++
@@ -54,8 +54,8 @@ func (o *Operator) ForgetCluster(ctx context.Context, systemID string) (deleted 
 }
 
 // forget deletes one key, if it still exists.
-func (o *Operator) forget(ctx context.Context, key string, guards ...dcs.Guard) error {
-	_, err := o.send(ctx, "forget "+key, dcs.Txn{If: guards, Then: []dcs.Op{{Key: key, Delete: true}}})
+func (c *Client) forget(ctx context.Context, key string, guards ...dcs.Guard) error {
+	_, err := c.send(ctx, "forget "+key, dcs.Txn{If: guards, Then: []dcs.Op{{Key: key, Delete: true}}})
 	if err != nil {
 		return fmt.Errorf("forget the cluster: %w; run the command again", err)
 	}

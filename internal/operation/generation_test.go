@@ -1,4 +1,4 @@
-package admin_test
+package operation_test
 
 import (
 	"context"
@@ -9,9 +9,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -27,13 +27,13 @@ func stopped(t *testing.T, present ...string) *fakeCluster {
 	return d
 }
 
-func (d *fakeCluster) newOperator() *admin.Operator {
+func (d *fakeCluster) newOperator() *operation.Client {
 	o, _ := d.operator("someone")
 	return o
 }
 
-func replacement(cause record.GenerationCause, node string) admin.Replacement {
-	return admin.Replacement{
+func replacement(cause record.GenerationCause, node string) operation.Replacement {
+	return operation.Replacement{
 		Nonce: "n1", Cause: cause, Member: quorum.Member{Node: node, Incarnation: "new"}, Before: quorum.Member{Node: node, Incarnation: "1"},
 		SystemID: "99", Major: 17, Timeline: 1, Promised: 11, What: "PostgreSQL 15 becomes 17", By: "op",
 	}
@@ -79,7 +79,7 @@ func TestReplaceDataRefuses(t *testing.T) {
 	for name, c := range map[string]struct {
 		present []string
 		change  func(d *fakeCluster) map[string]any
-		with    admin.Replacement
+		with    operation.Replacement
 	}{
 		"another node is the leader":            {nil, func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): "b"} }, replacement(record.GenerationUpgraded, "a")},
 		"this node still holds the leader lock": {nil, func(d *fakeCluster) map[string]any { return map[string]any{d.keys.Leader(): "a"} }, replacement(record.GenerationUpgraded, "a")},
@@ -101,7 +101,7 @@ func TestReplaceDataRefuses(t *testing.T) {
 			}
 			before := d.Records()
 			_, err := d.newOperator().ReplaceData(t.Context(), c.with)
-			require.ErrorIs(t, err, admin.ErrRefused)
+			require.ErrorIs(t, err, operation.ErrRefused)
 			require.Equal(t, before.Quorum, d.Records().Quorum)
 			require.Equal(t, before.Initialize, d.Records().Initialize)
 		})
@@ -146,8 +146,8 @@ func TestReplaceDataIsVoid(t *testing.T) {
 			r := replacement(record.GenerationRestored, "c")
 			r.LastTerm, r.Promised = c.last, c.promised
 			_, err := d.newOperator().ReplaceData(t.Context(), r)
-			require.Equal(t, c.void, errors.Is(err, admin.ErrOvertaken), err)
-			require.Equal(t, c.void, errors.Is(err, admin.ErrRefused), err)
+			require.Equal(t, c.void, errors.Is(err, operation.ErrOvertaken), err)
+			require.Equal(t, c.void, errors.Is(err, operation.ErrRefused), err)
 			require.Equal(t, c.void, d.Records().Quorum.Value.Primary != r.Member)
 		})
 	}
@@ -171,10 +171,10 @@ func TestReplaceDataIsVoidAfterConflict(t *testing.T) {
 	store := interceptedStore{d.cluster.Client("operator"), sync.OnceFunc(func() {
 		d.Put(map[string]any{d.keys.History(): d.Records().History.Value.With(stored.Term{ID: 9, Primary: "b", Timeline: 5})})
 	})}
-	o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: d.keys})
+	o, err := operation.NewClient(operation.Config{Store: store, Keys: d.keys})
 	require.NoError(t, err)
 	_, err = o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))
-	require.ErrorIs(t, err, admin.ErrOvertaken)
+	require.ErrorIs(t, err, operation.ErrOvertaken)
 	require.False(t, d.Records().Generation.Exists())
 }
 
@@ -218,7 +218,7 @@ func TestFinishGeneration(t *testing.T) {
 	t.Parallel()
 	d := stopped(t)
 	o := d.newOperator()
-	require.ErrorIs(t, o.FinishGeneration(t.Context()), admin.ErrRefused)
+	require.ErrorIs(t, o.FinishGeneration(t.Context()), operation.ErrRefused)
 	require.NoError(t, o.Announce(t.Context(), "a", "PostgreSQL 15 becomes 17", "op"))
 	require.Equal(t, "a", d.Records().Generation.Value.Pending.Node)
 	_, err := o.ReplaceData(t.Context(), replacement(record.GenerationRestored, "c"))
@@ -236,10 +236,10 @@ func TestForgetCluster(t *testing.T) {
 	t.Parallel()
 	d := newFakeCluster(t)
 	_, err := d.newOperator().ForgetCluster(t.Context(), "7301234567890123456")
-	require.ErrorIs(t, err, admin.ErrRefused, "nodes are still running")
+	require.ErrorIs(t, err, operation.ErrRefused, "nodes are still running")
 	d = stopped(t)
 	_, err = d.newOperator().ForgetCluster(t.Context(), "1")
-	require.ErrorIs(t, err, admin.ErrRefused, "wrong system identifier")
+	require.ErrorIs(t, err, operation.ErrRefused, "wrong system identifier")
 	deleted, err := d.newOperator().ForgetCluster(t.Context(), "7301234567890123456")
 	require.NoError(t, err)
 	require.Positive(t, deleted)

@@ -1,4 +1,4 @@
-package admin
+package operation
 
 import (
 	"cmp"
@@ -61,12 +61,12 @@ func (p RebuildProposal) txn(keys record.Keys) dcs.Txn {
 // few nodes have reported. The nodes that report must be numerous enough to include a node that has
 // seen the newest quorum record and a copy of every commit. All nodes in the quorum record must
 // report if the recorded primary has not reported, or if a node has voted in a later election.
-func (o *Operator) ProposeRecords(ctx context.Context, req RebuildRequest) (RebuildProposal, error) {
-	now, err := o.read(ctx)
+func (c *Client) ProposeRecords(ctx context.Context, req RebuildRequest) (RebuildProposal, error) {
+	now, err := c.Read(ctx)
 	if err != nil {
 		return RebuildProposal{}, fmt.Errorf("rebuild records: %w", err)
 	}
-	nonce, err := defaults.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(c.cfg.Rand)
 	if err != nil {
 		return RebuildProposal{}, err
 	}
@@ -74,25 +74,25 @@ func (o *Operator) ProposeRecords(ctx context.Context, req RebuildRequest) (Rebu
 	if err != nil {
 		return proposalOf(p), fmt.Errorf("rebuild %w: %w", ErrRefused, err)
 	}
-	p.Sign(cmp.Or(req.By, defaultRequester), nonce, o.now())
+	p.Sign(cmp.Or(req.By, DefaultRequester), nonce, c.Now())
 	return proposalOf(p), nil
 }
 
 // WriteRecords writes a proposal in one transaction, guarded by the records that it was based on.
 // It does not make any node the leader: the recorded primary continues if it is running, and
 // otherwise the nodes hold an election.
-func (o *Operator) WriteRecords(ctx context.Context, p RebuildProposal) error {
-	err := o.commit(ctx, write{
-		what: "rebuild the records", previewed: true,
-		plan: func(stored.Cluster) (dcs.Txn, error) { return p.txn(o.cfg.Keys), nil },
-		applied: func(now stored.Cluster) bool {
+func (c *Client) WriteRecords(ctx context.Context, p RebuildProposal) error {
+	err := c.Commit(ctx, Write{
+		What: "rebuild the records", Previewed: true,
+		Plan: func(stored.Cluster) (dcs.Txn, error) { return p.txn(c.cfg.Keys), nil },
+		Applied: func(now stored.Cluster) bool {
 			term, ok := now.History.Value.Find(p.Failover.ID) // the entry remains even after another node becomes the leader
 			return ok && term.Cause == stored.CauseRebuilt && term.Primary == p.Quorum.Primary.Node
 		},
-		lost: func(before, now stored.Cluster) bool { return now.History.Revision == before.History.Revision },
+		Lost: func(before, now stored.Cluster) bool { return now.History.Revision == before.History.Revision },
 	})
 	if err == nil {
-		o.cfg.Logger.WarnContext(ctx, "records rebuilt by an operator", "quorum", p.Quorum.String(), "version", p.Quorum.Version, "election", p.Failover.ID)
+		c.cfg.Logger.WarnContext(ctx, "records rebuilt by an operator", "quorum", p.Quorum.String(), "version", p.Quorum.Version, "election", p.Failover.ID)
 	}
 	return err
 }

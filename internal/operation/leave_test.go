@@ -1,4 +1,4 @@
-package admin_test
+package operation_test
 
 import (
 	"testing"
@@ -6,9 +6,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -17,12 +17,12 @@ func TestRecordDeparture(t *testing.T) {
 	f := hatest.NewFixture(hatest.FixtureConfig{})
 	defer f.Close()
 	store, before := f.Store.Client("operator"), f.Records().Quorum.Value
-	operator, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: f.Keys, Clock: f.Clock})
+	operator, err := operation.NewClient(operation.Config{Store: store, Keys: f.Keys, Clock: f.Clock})
 	require.NoError(t, err)
-	require.ErrorIs(t, operator.RecordDeparture(t.Context(), before.Primary), admin.ErrRefused, "maintenance mode is off")
+	require.ErrorIs(t, operator.RecordDeparture(t.Context(), before.Primary), operation.ErrRefused, "maintenance mode is off")
 	_, err = store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: f.Keys.Maintenance(), Value: []byte(record.MaintenanceOn)}}})
 	require.NoError(t, err)
-	require.ErrorIs(t, operator.RecordDeparture(t.Context(), before.Members[0]), admin.ErrRefused)
+	require.ErrorIs(t, operator.RecordDeparture(t.Context(), before.Members[0]), operation.ErrRefused)
 	for range 2 {
 		require.NoError(t, operator.RecordDeparture(t.Context(), before.Primary))
 	}

@@ -1,4 +1,4 @@
-package admin
+package operation
 
 import (
 	"context"
@@ -18,12 +18,12 @@ import (
 //
 // It returns ErrRefused unless the given incarnation is the recorded primary and maintenance mode is on,
 // which keeps its server running.
-func (o *Operator) RecordDeparture(ctx context.Context, primary quorum.Member) error {
-	nonce, err := defaults.Nonce(o.cfg.Rand)
+func (c *Client) RecordDeparture(ctx context.Context, primary quorum.Member) error {
+	nonce, err := defaults.Nonce(c.cfg.Rand)
 	if err != nil {
 		return err
 	}
-	return o.commit(ctx, write{what: "could not record the departure", plan: func(now stored.Cluster) (dcs.Txn, error) {
+	return c.Commit(ctx, Write{What: "could not record the departure", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		if now.Departed == primary.Node {
 			return dcs.Txn{}, nil
 		}

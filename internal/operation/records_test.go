@@ -1,4 +1,4 @@
-package admin_test
+package operation_test
 
 import (
 	"testing"
@@ -7,10 +7,10 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -35,7 +35,7 @@ func TestRebuildRecords(t *testing.T) {
 		info    map[string]*stored.Remembered
 		members map[string]stored.Member
 		store   map[string]any
-		req     admin.RebuildRequest
+		req     operation.RebuildRequest
 	}
 	for name, c := range map[string]struct {
 		change func(*world)
@@ -244,11 +244,11 @@ func TestRebuildRecords(t *testing.T) {
 				_, err := store.Commit(t.Context(), dcs.Txn{Then: []dcs.Op{{Key: keys.Prefix() + key, Value: []byte(data)}}})
 				require.NoError(t, err)
 			}
-			o, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys})
+			o, err := operation.NewClient(operation.Config{Store: store, Keys: keys})
 			require.NoError(t, err)
 			p, err := o.ProposeRecords(t.Context(), w.req)
 			if c.refuse != "" {
-				require.ErrorIs(t, err, admin.ErrRefused)
+				require.ErrorIs(t, err, operation.ErrRefused)
 				require.ErrorContains(t, err, c.refuse)
 				return
 			}
@@ -261,7 +261,7 @@ func TestRebuildRecords(t *testing.T) {
 			require.Equal(t, stored.PhaseTaken, now.Failover.Value.Phase)
 			require.Equal(t, quorum.ModeQuorum, now.Quorum.Value.Mode)
 			c.check(t, now)
-			require.ErrorIs(t, o.WriteRecords(t.Context(), admin.RebuildProposal{}), dcs.ErrConflict, "existing records must not be overwritten")
+			require.ErrorIs(t, o.WriteRecords(t.Context(), operation.RebuildProposal{}), dcs.ErrConflict, "existing records must not be overwritten")
 		})
 	}
 }

@@ -1,4 +1,4 @@
-package admin
+package operation
 
 import (
 	"context"
@@ -18,30 +18,30 @@ import (
 // so far. The node then needs a new join bundle.
 //
 // It returns ErrRefused if the node is running, or if a running node uses one of its certificates.
-func (o *Operator) RevokeCertificates(ctx context.Context, node string) error {
+func (c *Client) RevokeCertificates(ctx context.Context, node string) error {
 	var before time.Time // It is chosen once, so that a retry recognizes its own write.
-	err := o.commit(ctx, write{what: "revoke the certificates of " + node, plan: func(now stored.Cluster) (dcs.Txn, error) {
+	err := c.Commit(ctx, Write{What: "revoke the certificates of " + node, Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		if why := notRevocable(now, node); why != "" {
 			return dcs.Txn{}, fmt.Errorf("revocation %w: %s", ErrRefused, why)
 		}
 		value := now.Certificates.Value
 		revoked := certs.Revocations{Before: value.RevokedBefore}
 		if before.IsZero() { // This includes a bundle that was created a moment ago.
-			before = revoked.NextIssue(node, o.cfg.Wall()).Add(time.Second)
+			before = revoked.NextIssue(node, c.cfg.Wall()).Add(time.Second)
 		}
 		if !revoked.Before[node].Before(before) {
 			return dcs.Txn{}, nil
 		}
 		value.Format = stored.Format
 		value.RevokedBefore = revoked.Merge(map[string]time.Time{node: before}).Before
-		keys := o.cfg.Keys
+		keys := c.cfg.Keys
 		return dcs.Txn{
 			If:   []dcs.Guard{{Key: keys.Member(node), Absent: true}, {Key: keys.Alive(node), Absent: true}, now.Certificates.Guard(keys.Certificates())},
 			Then: []dcs.Op{{Key: keys.Certificates(), Value: stored.Encode(value)}},
 		}, nil
 	}})
 	if err == nil {
-		o.cfg.Logger.InfoContext(ctx, "certificates revoked", "node", node)
+		c.cfg.Logger.InfoContext(ctx, "certificates revoked", "node", node)
 	}
 	return err
 }

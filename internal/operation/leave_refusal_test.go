@@ -1,13 +1,13 @@
-package admin_test
+package operation_test
 
 import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
 
@@ -37,6 +37,6 @@ func TestDepartureIsRefused(t *testing.T) {
 		d := newFakeCluster(t)
 		d.Put(map[string]any{d.keys.Maintenance(): string(record.MaintenanceOn)})
 		d.Put(change(d.Records()))
-		require.ErrorIs(t, d.newOperator().RecordDeparture(t.Context(), members[0]), admin.ErrRefused, name)
+		require.ErrorIs(t, d.newOperator().RecordDeparture(t.Context(), members[0]), operation.ErrRefused, name)
 	}
 }

@@ -1,4 +1,4 @@
-package admin
+package operation
 
 import (
 	"cmp"
@@ -17,7 +17,7 @@ import (
 )
 
 // Replacement describes one node's data that is to replace all other copies; see
-// Operator.ReplaceData.
+// Client.ReplaceData.
 type Replacement struct {
 	// Nonce identifies the replacement. Repeating a call with the same nonce succeeds without
 	// further effect.
@@ -123,18 +123,18 @@ func (r Replacement) defaultLastTerm(now stored.Cluster) stored.Term {
 // commit. The error also matches ErrOvertaken if the replacement is void, in which case the operator
 // must confirm a new one; see Replacement.VoidReason. The transaction is conditional on the records
 // that this decision is based on.
-func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (stored.Generation, error) {
+func (c *Client) ReplaceData(ctx context.Context, r Replacement) (stored.Generation, error) {
 	var made stored.Generation
-	nonce, err := defaults.Nonce(o.cfg.Rand)
+	nonce, err := defaults.Nonce(c.cfg.Rand)
 	if err != nil {
 		return made, err
 	}
-	at := o.now()
+	at := c.Now()
 	applied := func(now stored.Cluster) (found bool) {
 		made, found = r.generationIn(now)
 		return found
 	}
-	err = o.commit(ctx, write{what: "replace the cluster's data", applied: applied, plan: func(now stored.Cluster) (dcs.Txn, error) {
+	err = c.Commit(ctx, Write{What: "replace the cluster's data", Applied: applied, Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		if applied(now) {
 			return dcs.Txn{}, nil
 		}
@@ -152,7 +152,7 @@ func (o *Operator) ReplaceData(ctx context.Context, r Replacement) (stored.Gener
 		return txn, nil
 	}})
 	if err == nil {
-		o.cfg.Logger.WarnContext(ctx, "replaced the cluster's data", "by", r.Member.String(), "cause", string(r.Cause), "what", r.What)
+		c.cfg.Logger.WarnContext(ctx, "replaced the cluster's data", "by", r.Member.String(), "cause", string(r.Cause), "what", r.What)
 	}
 	return made, err
 }
@@ -248,7 +248,7 @@ func replacementTxn(now stored.Cluster, r Replacement, nonce, at string) (dcs.Tx
 		Covers:   now.Status.Value.Committed.Position,
 	})
 	txn := dcs.Txn{
-		If: append(electionGuards(now, keys),
+		If: append(ElectionGuards(now, keys),
 			now.History.Guard(keys.History()),
 			now.Generation.Guard(keys.Generation()),
 			now.Initialize.Guard(keys.Initialize()),
@@ -290,14 +290,14 @@ func newestGenerations(g stored.Generation, n int) *stored.Generation {
 
 // Announce publishes, for display only, that a node's data is being replaced. The what argument
 // describes the replacement; an empty string withdraws the announcement.
-func (o *Operator) Announce(ctx context.Context, node, what, by string) error {
-	return o.AnnounceStep(ctx, node, what, by, "")
+func (c *Client) Announce(ctx context.Context, node, what, by string) error {
+	return c.AnnounceStep(ctx, node, what, by, "")
 }
 
 // AnnounceStep is like Announce, and also publishes the current step unless it is empty.
-func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string) error {
-	at := o.now()
-	return o.commit(ctx, write{what: "announce a data replacement", plan: func(now stored.Cluster) (dcs.Txn, error) {
+func (c *Client) AnnounceStep(ctx context.Context, node, what, by, step string) error {
+	at := c.Now()
+	return c.Commit(ctx, Write{What: "announce a data replacement", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		pending := generation.Pending
 		nodeHasAnnounced := pending != nil && pending.Node == node
@@ -316,8 +316,8 @@ func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string
 			generation.Pending = &stored.PendingReplacement{Node: node, What: what, By: by, At: at, Step: step}
 		}
 		return dcs.Txn{
-			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation()), now.Initialize.Guard(o.cfg.Keys.Initialize())},
-			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
+			If:   []dcs.Guard{now.Generation.Guard(c.cfg.Keys.Generation()), now.Initialize.Guard(c.cfg.Keys.Initialize())},
+			Then: []dcs.Op{{Key: c.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
 		}, nil
 	}})
 }
@@ -325,9 +325,9 @@ func (o *Operator) AnnounceStep(ctx context.Context, node, what, by, step string
 // AnnounceVoid publishes, for display only, that a replacement is void, and withdraws the
 // announcement that Announce made for its node. It sets void.At. The notice remains until the next
 // replacement takes effect or FinishGeneration is called.
-func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement) error {
-	void.At = o.now()
-	return o.commit(ctx, write{what: "announce a void data replacement", plan: func(now stored.Cluster) (dcs.Txn, error) {
+func (c *Client) AnnounceVoid(ctx context.Context, void record.VoidReplacement) error {
+	void.At = c.Now()
+	return c.Commit(ctx, Write{What: "announce a void data replacement", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		alreadyAnnounced := generation.Void != nil && *generation.Void == void
 		if generationIsUnreadable(now) || alreadyAnnounced {
@@ -339,8 +339,8 @@ func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement
 		generation.Format = stored.Format
 		generation.Void = &void
 		return dcs.Txn{
-			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
-			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
+			If:   []dcs.Guard{now.Generation.Guard(c.cfg.Keys.Generation())},
+			Then: []dcs.Op{{Key: c.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
 		}, nil
 	}})
 }
@@ -352,16 +352,16 @@ func (o *Operator) AnnounceVoid(ctx context.Context, void record.VoidReplacement
 //
 // It returns ErrRefused if the store is stale, or if the data was never replaced and there is no
 // such notice.
-func (o *Operator) FinishGeneration(ctx context.Context) error { return o.finishGeneration(ctx, false) }
+func (c *Client) FinishGeneration(ctx context.Context) error { return c.finishGeneration(ctx, false) }
 
 // FinishGenerationDiscardingWAL is like FinishGeneration, but also deletes WAL that was never archived.
-func (o *Operator) FinishGenerationDiscardingWAL(ctx context.Context) error {
-	return o.finishGeneration(ctx, true)
+func (c *Client) FinishGenerationDiscardingWAL(ctx context.Context) error {
+	return c.finishGeneration(ctx, true)
 }
 
-func (o *Operator) finishGeneration(ctx context.Context, discardWAL bool) error {
-	at := o.now()
-	return o.commit(ctx, write{what: "release the previous data", plan: func(now stored.Cluster) (dcs.Txn, error) {
+func (c *Client) finishGeneration(ctx context.Context, discardWAL bool) error {
+	at := c.Now()
+	return c.Commit(ctx, Write{What: "release the previous data", Plan: func(now stored.Cluster) (dcs.Txn, error) {
 		generation := now.Generation.Value
 		alreadyFinished := !generation.Keeps() && generation.Void == nil
 		newlyDiscardsWAL := discardWAL && !generation.DiscardWAL
@@ -379,8 +379,8 @@ func (o *Operator) finishGeneration(ctx context.Context, discardWAL bool) error 
 		}
 		generation.DiscardWAL = generation.DiscardWAL || discardWAL
 		return dcs.Txn{
-			If:   []dcs.Guard{now.Generation.Guard(o.cfg.Keys.Generation())},
-			Then: []dcs.Op{{Key: o.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
+			If:   []dcs.Guard{now.Generation.Guard(c.cfg.Keys.Generation())},
+			Then: []dcs.Op{{Key: c.cfg.Keys.Generation(), Value: stored.Encode(generation)}},
 		}, nil
 	}})
 }

@@ -1,0 +1,4 @@
+package admin
+
+// CandidateOf exposes SwitchoverPreview.candidate to tests.
+var CandidateOf = SwitchoverPreview.candidate
