@@ -11,7 +11,7 @@
 // Each key has a value, the revision of its last write and the revision of its creation. A key can
 // be bound to a session, and is then deleted when the session ends. All writes go through Commit,
 // which applies all operations if all guards hold, and nothing otherwise. Create, CompareAndSwap,
-// Put, Delete and Record are helpers on top of Commit.
+// Put and Delete are helpers on top of Commit.
 //
 // # Three possible outcomes
 //

@@ -31,6 +31,5 @@ var (
 // permissions, so waiting does not help. It wraps ErrUnavailable.
 var ErrDenied = fmt.Errorf("%w: access denied", ErrUnavailable)
 
-// ErrNewer indicates that a record has a newer format than this program supports. It is returned by
-// Record, not by the store.
+// ErrNewer indicates that a record has a newer format than this program supports.
 var ErrNewer = errors.New("record of a newer format")
