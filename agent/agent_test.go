@@ -149,12 +149,10 @@ func TestHelpersReplaceMain(t *testing.T) {
 	t.Parallel()
 	self, err := os.Executable()
 	require.NoError(t, err)
-	missing := filepath.Join(t.TempDir(), "missing")
-	for helper, flag := range map[string]string{"member": "-c", "grow": "--dir"} {
-		output, err := exec.Command(self, embedded.HelperArgument, helper, flag, missing).CombinedOutput()
+	for _, helper := range []string{"member", "grow"} {
+		output, err := exec.Command(self, embedded.HelperArgument, helper, "--unknown").CombinedOutput()
 		require.Error(t, err)
 		require.Contains(t, string(output), "pghad "+helper+": ")
-		require.Contains(t, string(output), missing)
 	}
 }
 

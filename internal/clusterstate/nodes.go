@@ -183,23 +183,3 @@ func sentence(text string) string { return strings.TrimRight(OneLine(text), ".")
 
 // Level is the value of stored.Member.Level in this version.
 const Level = 1
-
-// BelowLevel returns the running nodes that are below Level.
-func BelowLevel(now stored.Cluster) (nodes []string) {
-	for _, h := range now.Members {
-		if h.Value.Level < Level {
-			nodes = append(nodes, h.Name)
-		}
-	}
-	return nodes
-}
-
-// AllAtLevel reports whether every node is known to have reached Level, including those that are down.
-func AllAtLevel(now stored.Cluster) bool {
-	return now.Quorum.Exists() && !slices.ContainsFunc(Nodes(now), func(node string) bool {
-		if member, running := now.Member(node); running {
-			return member.Level < Level
-		}
-		return now.Status.Value.Nodes[node].Level < Level
-	})
-}

@@ -58,8 +58,7 @@ etcd, each node that has an IP address runs a member, up to seven. The command r
 a new member or address if too many members are down.
 
 A node keeps its zone, and a witness remains a witness, unless you specify --zone or
---witness. A new witness is refused until every database server is running a version
-of pghad that supports witnesses.
+--witness. A new witness requires two database servers.
 
 Run the command on the host that has the CA key in /etc/pghad/authority. If that host
 is lost, see pghad rotate ca.`,

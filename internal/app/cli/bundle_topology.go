@@ -50,9 +50,6 @@ func (f topologyFlags) apply(cluster *setup.Cluster, node string, now stored.Clu
 	case witnessRequested && !exists && readErr == nil:
 		refusal = checkNewWitness(now)
 	}
-	if refusal == nil && witness {
-		refusal = checkWitnessRole(now)
-	}
 	if refusal != nil {
 		return nil, &outcomeError{code: ExitRefused, err: fmt.Errorf("cannot create a bundle for %s: %w", node, refusal)}
 	}
@@ -74,35 +71,11 @@ func (f topologyFlags) apply(cluster *setup.Cluster, node string, now stored.Clu
 	return append(layout, zones.Node{Name: node, Zone: cluster.Zones[node], Witness: witness}), nil
 }
 
-// checkNewWitness returns an error unless the cluster is ready for a witness. An older pghad cannot
-// read the quorum record of a cluster with a witness, and would stop taking part in elections.
+// checkNewWitness returns an error unless the cluster has enough database servers for a witness.
 func checkNewWitness(now stored.Cluster) error {
-	var servers, down []string
-	for _, node := range clusterstate.Nodes(now) {
-		if clusterstate.IsWitness(now, node) {
-			continue
-		}
-		servers = append(servers, node)
-		if _, running := now.Member(node); !running {
-			down = append(down, node)
-		}
-	}
-	switch outdated := clusterstate.WithoutWitnessSupport(now); {
-	case len(outdated) > 0:
-		return fmt.Errorf("the version of pghad on %s does not support witnesses; upgrade and restart pghad there first", listText(outdated))
-	case len(down) > 0:
-		return fmt.Errorf("could not verify that pghad on %s supports witnesses, because it is not running; start it first, or see pghad list", listText(down))
-	case len(servers) < 2:
+	servers := slices.DeleteFunc(clusterstate.Nodes(now), func(node string) bool { return clusterstate.IsWitness(now, node) })
+	if len(servers) < 2 {
 		return errors.New("a witness requires two database servers, because it can never become the primary; add a database server first")
-	}
-	return nil
-}
-
-// checkWitnessRole returns an error if a running node could not work with the certificate that a
-// witness would get.
-func checkWitnessRole(now stored.Cluster) error {
-	if outdated := clusterstate.BelowLevel(now); len(outdated) > 0 {
-		return fmt.Errorf("the version of pghad on %s does not support the new certificate of a witness; upgrade and restart pghad there first", listText(outdated))
 	}
 	return nil
 }

@@ -12,14 +12,10 @@ import (
 
 func TestBundleTopology(t *testing.T) {
 	t.Parallel()
-	host := func(name, zone string, witnesses bool) stored.Host {
-		h := stored.Host{
-			Name:  name,
-			Value: stored.Member{Zone: zone, Witnesses: witnesses, Level: 1, Witness: name == "w"},
-		}
-		return h
+	host := func(name, zone string) stored.Host {
+		return stored.Host{Name: name, Value: stored.Member{Zone: zone, Witness: name == "w"}}
 	}
-	a, b, w := host("a", "east", true), host("b", "west", true), host("w", "third", true)
+	a, b, w := host("a", "east"), host("b", "west"), host("w", "third")
 	running := func(hosts ...stored.Host) stored.Cluster { return stored.Cluster{Members: hosts} }
 	down := running(a, b)
 	down.Status.Value.Nodes = map[string]stored.NodeStatus{"c": {Zone: "west"}}
@@ -33,8 +29,7 @@ func TestBundleTopology(t *testing.T) {
 	}{
 		"new witness":       {witness, "w", running(a, b), nil, 0},
 		"renewal":           {topologyFlags{}, "w", running(a, w), nil, 0},
-		"outdated node":     {witness, "w", running(a, host("b", "west", false)), nil, ExitRefused},
-		"node is down":      {witness, "w", down, nil, ExitRefused},
+		"node is down":      {witness, "w", down, nil, 0},
 		"one server":        {witness, "w", running(a), nil, ExitRefused},
 		"store unavailable": {witness, "w", running(), errors.New("unavailable"), ExitRefused},
 		"existing replica":  {witness, "b", running(a, b), nil, ExitRefused},

@@ -109,12 +109,12 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 	}
 	root.SetVersionTemplate(versionText())
 	root.AddCommand(
-		a.demo(), a.demoEtcd(), a.run(), a.member(), a.check(), a.installModule(),
+		a.demo(), a.demoEtcd(), a.run(), a.check(), a.installModule(),
 		a.showConfig(), a.editConfig(),
 		a.list(), a.topology(), a.why(), a.history(), a.report(),
 		a.switchover(), a.restart(), a.reload(), a.reinit(), a.failover(),
 		a.promoteCluster(), a.demoteCluster(), a.rebuildRecords(), a.remove(),
-		a.upgrade(), grow(a), a.restore(), a.forget(), a.store(), a.maintenance(),
+		a.upgrade(), a.restore(), a.forget(), a.store(), a.maintenance(),
 		a.dsn(), a.psql(), a.pgbouncer(),
 		a.migrate(), a.initCluster(), a.join(), a.bundle(), a.rotate(), a.reset(),
 		a.proxy(), a.leave(), a.handover(), a.checkHost(),

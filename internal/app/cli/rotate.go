@@ -156,12 +156,6 @@ func (a *app) runRound(ctx context.Context, flags bundleFlags, r round) error {
 	refreshMembers(ctx, place, &issuer.Cluster)
 	records := a.addRecordedNodes(ctx, place, &issuer.Cluster)
 	issuer.LearnRevocations(records)
-	isWitness := func(n setup.Node) bool { return issuer.Cluster.IsWitness(n.Name) }
-	if r.name != passwords && slices.ContainsFunc(issuer.Cluster.Nodes, isWitness) {
-		if err := checkWitnessRole(records); err != nil {
-			return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", err)}
-		}
-	}
 	nodes := issuer.Cluster.Nodes
 	primary := cmp.Or(records.Leader.Holder, lastKnownPrimary(place))
 	if at := slices.IndexFunc(nodes, func(n setup.Node) bool { return n.Name == primary }); at >= 0 {

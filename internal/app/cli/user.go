@@ -25,7 +25,7 @@ import (
 func (a *app) leaveRoot(cmd *cobra.Command) error {
 	flag := cmd.Flags().Lookup("config")
 	// The service manager chooses the user of the agent.
-	isService := cmd.Name() == "run" || cmd.Name() == "member"
+	isService := cmd.Name() == "run"
 	if !a.mayLeaveRoot() || flag == nil || isService {
 		return nil
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"os"
 	"os/signal"
 	"syscall"
@@ -33,31 +32,31 @@ func runHelper(ctx context.Context, name string, args []string) error {
 	flags := flag.NewFlagSet(name, flag.ContinueOnError)
 	switch name {
 	case "member":
-		file := flags.String("c", "", "configuration `FILE`")
+		flags.String("c", "", "configuration `FILE`, which only identifies the process")
 		if err := flags.Parse(args); err != nil {
 			return err
 		}
 		signal.Ignore(syscall.SIGHUP, syscall.SIGPIPE) // The parent may outlive its terminal.
 		embedded.TuneProcess()
-		return RunMember(ctx, config.Options{File: *file, Env: config.TakeEnvironment()}, os.Stdin, os.Stderr)
+		return runMember(ctx)
 	case "grow":
 		var grow replace.Grow
 		grow.AddFlags(flags)
 		if err := flags.Parse(args); err != nil {
 			return err
 		}
-		return grow.Run(ctx, os.Stdout, os.Stderr)
+		return grow.Run(ctx)
 	}
 	return errors.New("unknown helper; restart the agent if its executable has been replaced")
 }
 
-// RunMember runs the node's embedded etcd member until the parent reader reaches end of file. It
+// runMember runs the node's embedded etcd member until the agent closes the standard input. It
 // ignores the cancellation of ctx, because the agent needs the store while it shuts down.
-func RunMember(ctx context.Context, opts config.Options, parent io.Reader, log io.Writer) error {
-	cfg, err := embedded.LoadConfig(opts)
+func runMember(ctx context.Context) error {
+	cfg, err := embedded.LoadConfig(config.TakeEnvironment())
 	if err != nil {
 		return err
 	}
-	logger, _ := NewLogger(log, cfg.Log)
-	return embedded.Run(context.WithoutCancel(ctx), cfg, parent, logger)
+	logger, _ := NewLogger(os.Stderr, cfg.Log)
+	return embedded.Run(context.WithoutCancel(ctx), cfg, os.Stdin, logger)
 }

@@ -151,13 +151,10 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 				s.postponed = false
 				s.recheckRecord()
 			}
-			if s.waiting == nil && !s.archiveDefaultChanged(ctx) {
+			if s.waiting == nil {
 				break
 			}
-			next := s.latest("default of archive_timeout")
-			if s.waiting != nil {
-				next = *s.waiting
-			}
+			next := *s.waiting
 			if err := s.apply(ctx, next); err != nil {
 				s.waiting = nil
 				s.reportFailure(ctx, next, err)
@@ -192,15 +189,6 @@ func (s *settings) recheckRecord() {
 // sameVersion reports whether two records are the same version. The nonce distinguishes versions
 // with the same number, which a restored or replaced store can contain.
 func sameVersion(a, b record.Config) bool { return a.Version == b.Version && a.Nonce == b.Nonce }
-
-// archiveDefaultChanged calls localnode.UpdateArchiveMark.
-func (s *settings) archiveDefaultChanged(ctx context.Context) bool {
-	changed, err := localnode.UpdateArchiveMark(s.running, s.status())
-	if err != nil {
-		s.logger.WarnContext(ctx, "could not update the default of archive_timeout", "error", err)
-	}
-	return changed && err == nil
-}
 
 // latest returns the basis for the next attempt: the waiting change, or else the current
 // configuration.

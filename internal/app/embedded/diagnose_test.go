@@ -117,7 +117,7 @@ dcs:
   endpoints: ['http://127.0.0.1:2379']
   embedded: {listen: 'http://127.0.0.1:2379', members: {a: 'http://127.0.0.1:2380'}}
 `), 0o600))
-	agent, err := LoadConfig(options)
+	agent, err := config.Load(options)
 	require.NoError(t, err)
 	agent.DCS.TLS = config.TLS{CAFile: "ca", CertFile: "cert", KeyFile: "key", ServerName: "name"}
 	options.Env, err = environment(agent)
@@ -125,7 +125,7 @@ dcs:
 	require.Contains(t, options.Env, "NO_PROXY=*")
 
 	require.NoError(t, os.WriteFile(options.File, []byte("typo: ["), 0o600))
-	own, err := LoadConfig(options)
+	own, err := LoadConfig(options.Env)
 	require.NoError(t, err)
 	require.Equal(t, agent.DCS, own.DCS)
 	require.Equal(t, agent.Log, own.Log)

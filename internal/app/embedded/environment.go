@@ -61,10 +61,9 @@ func environment(cfg *config.Config) ([]string, error) {
 	return slices.Concat(env, []string{"NO_PROXY=*", "no_proxy=*", settingsVariable + "=" + string(text)}), nil
 }
 
-// LoadConfig returns the configuration of a member process, as passed by its agent in opts.Env. Agents
-// of earlier releases pass none, and LoadConfig then loads it from opts.
-func LoadConfig(opts config.Options) (*config.Config, error) {
-	for _, variable := range slices.Backward(opts.Env) {
+// LoadConfig returns the configuration that an agent has passed to its member process in env.
+func LoadConfig(env []string) (*config.Config, error) {
+	for _, variable := range slices.Backward(env) {
 		text, found := strings.CutPrefix(variable, settingsVariable+"=")
 		if !found {
 			continue
@@ -85,5 +84,5 @@ func LoadConfig(opts config.Options) (*config.Config, error) {
 			Log:      config.Log{Level: s.LogLevel, Format: s.LogFormat},
 		}, nil
 	}
-	return config.Load(opts)
+	return nil, fmt.Errorf("%s is not set; restart the agent if its executable has been replaced", settingsVariable)
 }

@@ -91,7 +91,7 @@ func startSupervisor(ctx context.Context, cfg *config.Config, logger *slog.Logge
 		return nil, fmt.Errorf("could not find the pghad executable: %w", err)
 	}
 	args := []string{HelperArgument, "member"}
-	if cfg.File() != "" { // in case the executable is replaced by a release that reads the file
+	if cfg.File() != "" { // The process list then shows which node the member belongs to.
 		args = append(args, "-c", cfg.File())
 	}
 	env, err := environment(cfg)

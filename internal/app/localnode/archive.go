@@ -1,14 +1,10 @@
 package localnode
 
 import (
-	"os"
-	"path/filepath"
 	"time"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
@@ -18,20 +14,15 @@ import (
 // ArchiveTimeout is the default of archive_timeout. It bounds the commits that a disaster can lose.
 const ArchiveTimeout = 5 * time.Minute
 
-// archiveMark returns the path of a file that exists while the default of archive_timeout applies.
-// With it, the default survives a restart while another node is down.
-func archiveMark(cfg *config.Config) string {
-	return filepath.Join(cfg.Postgres.StateDir, "archive-timeout")
-}
-
 // ArchiveOf returns the value of pgctl.Config.Archive.
 func ArchiveOf(cfg *config.Config) pgctl.Archive {
 	own := cfg.Postgres.Archive
-	archive := pgctl.Archive{Command: own.Command, RestoreCommand: cfg.Backup.RestoreCommand, Resend: uint64(own.Resend)} //nolint:gosec // validated to be positive
-	if _, err := os.Lstat(archiveMark(cfg)); err == nil {
-		archive.Timeout = ArchiveTimeout
+	return pgctl.Archive{
+		Command:        own.Command,
+		RestoreCommand: cfg.Backup.RestoreCommand,
+		Resend:         uint64(own.Resend), //nolint:gosec // validated to be positive
+		Timeout:        ArchiveTimeout,
 	}
-	return archive
 }
 
 // isUnusedTimeline implements pgctl.Config.UnusedTimeline with the history that the node has saved.
@@ -58,21 +49,4 @@ func neverPromoted(history stored.History, timeline pg.Timeline) bool {
 		reserved = true
 	}
 	return reserved
-}
-
-// UpdateArchiveMark applies the default of archive_timeout once every node is known to survive an
-// interrupted segment switch, because the timeout makes switches frequent. It reports whether the
-// server must be reconfigured.
-func UpdateArchiveMark(cfg *config.Config, status ha.NodeStatus) (changed bool, _ error) {
-	if status.Records == nil || cfg.Witness.Enabled {
-		return false, nil
-	}
-	archives := cfg.Postgres.Archive.Command != ""
-	switch marked := ArchiveOf(cfg).Timeout > 0; {
-	case marked && len(clusterstate.BelowLevel(*status.Records)) > 0:
-		return archives, durable.Remove(archiveMark(cfg))
-	case !marked && clusterstate.AllAtLevel(*status.Records):
-		return archives, durable.WriteFile(archiveMark(cfg), nil)
-	}
-	return false, nil
 }

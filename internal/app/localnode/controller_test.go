@@ -38,7 +38,7 @@ func TestEveryFieldHasAKey(t *testing.T) {
 		"Name", // the node name
 		"ConnectTimeout", "StatementTimeout", "ReloadTimeout", "KillAfter", "FencePatience", "YieldPatience", "PromoteTimeout", "SourceTimeout", "Poll",
 		"Guard.WatchdogMargin", "CommitModule",
-		"WitnessUser", "Archive.Timeout", // derived from the certificate and the versions of the nodes
+		"WitnessUser", "Archive.Timeout", // derived from the certificate, and constant
 		"Effects", "Clock", "Logger", "ReuseCommand", "UnusedTimeline", // supplied by the process
 	}
 	var names []string

@@ -2,14 +2,9 @@ package replace
 
 import (
 	"context"
-	"errors"
 	"flag"
-	"fmt"
-	"io"
 	"log/slog"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strconv"
 	"time"
 
@@ -95,8 +90,8 @@ func clientsAwaitReuse(cfg *config.Config, now stored.Cluster) bool {
 // Grow is the command that clones the primary after a major version upgrade. It reuses the data
 // that the replica has retained from before the upgrade.
 type Grow struct {
-	conninfo, old, dir, binDir, database string
-	link, reuseOnly                      bool
+	conninfo, old, dir, database string
+	link                         bool
 }
 
 // AddFlags defines the flags that configure g.
@@ -105,42 +100,13 @@ func (g *Grow) AddFlags(flags *flag.FlagSet) {
 	flags.StringVar(&g.database, "database", "postgres", "`DATABASE` to connect to")
 	flags.StringVar(&g.old, "old", "", "`DIRECTORY` with the old data")
 	flags.StringVar(&g.dir, "dir", "", "`DIRECTORY` to fill")
-	flags.StringVar(&g.binDir, "bin-dir", "", "`DIRECTORY` of the PostgreSQL binaries")
 	flags.BoolVar(&g.link, "link", false, "use the files of the old data")
-	flags.BoolVar(&g.reuseOnly, "reuse-only", false, "fail if the old data cannot be reused")
+	// The executable can be replaced while an agent runs, so both sides keep this flag of 2d7d318b.
+	flags.Bool("reuse-only", true, "no effect")
 }
 
-// ErrNotEmpty indicates that the target of Grow is not an empty directory.
-var ErrNotEmpty = errors.New("not an empty directory")
-
-// Run clones the primary. For the agent of an earlier release, whose executable has been replaced, it
-// falls back to pg_basebackup.
-func (g *Grow) Run(ctx context.Context, stdout, stderr io.Writer) error {
+// Run clones the primary. It fails if the old data cannot be reused.
+func (g *Grow) Run(ctx context.Context) error {
 	conninfo := g.conninfo + " dbname='" + g.database + "'"
-	if g.reuseOnly {
-		return major.Grow(ctx, conninfo, g.old, g.dir, g.link)
-	}
-	// The directory must be empty, because the cleanup after a failed attempt deletes everything in
-	// it.
-	if entries, err := os.ReadDir(g.dir); err != nil || len(entries) > 0 {
-		return fmt.Errorf("invalid value for --dir: %q is %w", g.dir, ErrNotEmpty)
-	}
-	err := major.Grow(ctx, conninfo, g.old, g.dir, g.link)
-	if err == nil {
-		_, err = fmt.Fprintln(stdout, "reused the old data files")
-		return err
-	}
-	fmt.Fprintf(stderr, "taking a full base backup: %v\n", err)
-	entries, err := os.ReadDir(g.dir)
-	for _, entry := range entries {
-		err = errors.Join(err, os.RemoveAll(filepath.Join(g.dir, entry.Name())))
-	}
-	if err != nil {
-		return fmt.Errorf("could not empty the directory for the base backup: %w", err)
-	}
-	backup := exec.CommandContext(ctx, filepath.Join(g.binDir, "pg_basebackup"), //nolint:gosec // a PostgreSQL binary
-		"-D", g.dir, "-d", g.conninfo, "-X", "stream", "-c", "fast", "-w", "--progress", "--label", major.CopyLabel)
-	backup.Stdout = stdout
-	backup.Stderr = stderr
-	return backup.Run()
+	return major.Grow(ctx, conninfo, g.old, g.dir, g.link)
 }

@@ -116,8 +116,7 @@ func (o *Run) accept(ctx context.Context, r *onlineReplacement, term uint64) err
 const surveyTimeout = 2 * time.Minute
 
 // survey asks every running agent whether it is ready for an upgrade to a major version. With
-// version 0, it only verifies that the agents support online replacements. An older agent would
-// start a failover as soon as the primary stops.
+// version 0, it only verifies that the agents respond and support online replacements.
 func survey(ctx context.Context, client *api.Client, now stored.Cluster, to int) (_ map[string]Readiness, problems string) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
@@ -131,8 +130,6 @@ func survey(ctx context.Context, client *api.Client, now stored.Cluster, to int)
 			switch {
 			case err != nil:
 				errs[i] = fmt.Errorf("on %s, %w", m.Name, AgentError(err))
-			case to != 0 && !m.Value.Witness && answers[i].Level < readinessLevel:
-				errs[i] = fmt.Errorf("on %s, pghad is too old to check the node; upgrade pghad on every node first", m.Name)
 			case answers[i].Problem != "":
 				errs[i] = fmt.Errorf("on %s, %s", m.Name, answers[i].Problem)
 			}

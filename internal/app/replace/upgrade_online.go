@@ -34,7 +34,7 @@ type Readiness struct {
 	Warning string `json:"warning,omitempty"`
 	// Reuse is how a replica can build the upgraded data from its files, or "" if it needs a clone.
 	Reuse string `json:"reuse,omitempty"`
-	// Level is readinessLevel in a response about a version. Earlier releases omit it.
+	// Level is readinessLevel in a response about a version. Only 2d7d318b checks it.
 	Level int `json:"level,omitempty"`
 	// Step is the current step of a POST request.
 	Step string `json:"step,omitempty"`

@@ -10,7 +10,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -129,10 +128,9 @@ func (p Place) Reload(ctx context.Context) (running bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	pid, args := runningProcess(filepath.Join(cfg.Postgres.StateDir, statedir.LockFile))
-	// Commands such as pghad restore take the same lock, so the holder must also be known as an
-	// agent. Agents of earlier versions write no PID file, and are recognized by their arguments.
-	if agent, _ := runningProcess(cfg.AgentPIDFile()); pid == 0 || agent != pid && !slices.Contains(args, "run") {
+	pid := runningProcess(filepath.Join(cfg.Postgres.StateDir, statedir.LockFile))
+	// Commands such as pghad restore take the same lock, so the holder must also be known as an agent.
+	if pid == 0 || pid != runningProcess(cfg.AgentPIDFile()) {
 		return false, nil
 	}
 	// The PostgreSQL user controls the lock file, so the signal is not sent as root.
@@ -149,18 +147,18 @@ func readPID(path string) int {
 	return datadir.ParsePidFile(text).Server()
 }
 
-// runningProcess returns the ID and arguments of the process whose ID is on the first line of a
-// file, provided that it is running and that it has the file open or works in the file's directory.
+// runningProcess returns the process ID on the first line of a file, provided that the process is
+// running and that it has the file open or works in the file's directory.
 // The ID may have been reused otherwise. The result is zero if there is no such process.
-func runningProcess(path string) (pid int, args []string) {
-	pid = readPID(path)
+func runningProcess(path string) int {
+	pid := readPID(path)
 	if pid == 0 {
-		return 0, nil
+		return 0
 	}
 	file, errFile := os.Stat(path)
 	dir, errDir := os.Stat(filepath.Dir(path))
 	if errFile != nil || errDir != nil {
-		return 0, nil
+		return 0
 	}
 	links, _ := filepath.Glob(procfs.Path(pid, "fd/*")) // The pattern is valid.
 	for _, link := range append(links, procfs.Path(pid, "cwd")) {
@@ -171,7 +169,7 @@ func runningProcess(path string) (pid int, args []string) {
 			continue
 		}
 		// The process matches, or this user may not inspect it, as is the case for root in a container.
-		return pid, procfs.Arguments(pid)
+		return pid
 	}
-	return 0, nil
+	return 0
 }

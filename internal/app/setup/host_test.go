@@ -27,9 +27,8 @@ func TestReload(t *testing.T) {
 		argument        string
 		pidFile, reload bool
 	}{
-		"custom agent":                {"--serve", true, true},
-		"agent of an earlier version": {"run", false, true},
-		"restore":                     {"restore", false, false},
+		"custom agent": {"--serve", true, true},
+		"restore":      {"restore", false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

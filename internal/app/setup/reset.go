@@ -77,7 +77,7 @@ func MayRunPrimary(cfg *config.Config) bool {
 // StopStandby stops a standby that has outlived its agent, as it does in maintenance mode and after
 // pghad leave on the primary.
 func StopStandby(ctx context.Context, cfg *config.Config, report func(line string)) error {
-	agent, _ := runningProcess(filepath.Join(cfg.Postgres.StateDir, statedir.LockFile))
+	agent := runningProcess(filepath.Join(cfg.Postgres.StateDir, statedir.LockFile))
 	_, errSignal := os.Stat(datadir.SignalPath(cfg.Postgres.DataDir))
 	isStandby := cfg.Postgres.DataDir != "" && errSignal == nil
 	if agent != 0 || !isStandby || Held(cfg) {
@@ -96,7 +96,7 @@ func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err erro
 	agentLock := filepath.Join(cfg.Postgres.StateDir, statedir.LockFile)
 	serverLock := filepath.Join(cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir), datadir.LockFile)
 	for _, file := range []string{agentLock, serverLock} {
-		if pid, _ := runningProcess(file); pid != 0 && !Held(cfg) {
+		if pid := runningProcess(file); pid != 0 && !Held(cfg) {
 			return "", fmt.Errorf("process %d from %s %w; stop pghad and PostgreSQL first", pid, file, ErrRunning)
 		}
 	}

@@ -497,7 +497,7 @@ func (o *operator) enableArchiving(settings string) {
 	}
 	o.awaitHealthy()
 	for _, n := range o.servers() {
-		o.until("the default of archive_timeout", func() error { // An agent checks periodically that all nodes support it.
+		o.until("the default of archive_timeout", func() error {
 			return o.expect(n, "SELECT current_setting('archive_mode') || ' ' || current_setting('archive_timeout')", "on 5min")
 		})
 	}
