@@ -19,11 +19,6 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// PromoteCluster is like PromoteClusterWith, but never allows data loss.
-func (o *Operator) PromoteCluster(ctx context.Context, by string) error {
-	return o.PromoteClusterWith(ctx, PromotionRequest{By: by})
-}
-
 // PromotionRequest is a request to promote a standby cluster.
 type PromotionRequest struct {
 	By string // the person or program that makes the request
@@ -32,13 +27,13 @@ type PromotionRequest struct {
 	AllowDataLoss bool
 }
 
-// PromoteClusterWith turns a standby cluster into an independent cluster. Its nodes elect the running
+// PromoteCluster turns a standby cluster into an independent cluster. Its nodes elect the running
 // node with the most WAL as the primary, and commits wait for standbys from the start. The call has
 // no effect if the cluster is not a standby cluster. Use AwaitPromotion to wait for the primary.
 //
 // It returns ErrRefused if no node has data that can be promoted, or if a node that cannot vote may
 // hold more WAL than the voters and the request does not allow data loss.
-func (o *Operator) PromoteClusterWith(ctx context.Context, req PromotionRequest) error {
+func (o *Operator) PromoteCluster(ctx context.Context, req PromotionRequest) error {
 	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("promote the cluster: %w", err)
@@ -223,11 +218,6 @@ func initialQuorum(now stored.Cluster) (quorum.Config, pg.Timeline, error) {
 	return first, newest, nil
 }
 
-// DemoteCluster is like DemoteClusterWith, but never allows data loss.
-func (o *Operator) DemoteCluster(ctx context.Context, by string) error {
-	return o.DemoteClusterWith(ctx, DemotionRequest{By: by})
-}
-
 // DemotionRequest requests that a cluster become a standby cluster.
 type DemotionRequest struct {
 	By string // the requesting user or program
@@ -235,7 +225,7 @@ type DemotionRequest struct {
 	AllowDataLoss bool
 }
 
-// DemoteClusterWith asks the leader to turn the cluster into a standby cluster of the source in the
+// DemoteCluster asks the leader to turn the cluster into a standby cluster of the source in the
 // nodes' configuration (ha.Settings.Source). If that source is currently a standby cluster of this
 // one, the leader first sends it all WAL, and refuses if it cannot. If the source has its own
 // primary, data that only this cluster has is discarded. The call has no effect if the cluster is
@@ -243,7 +233,7 @@ type DemotionRequest struct {
 //
 // It returns ErrRefused if there is no leader, if maintenance mode is on, or if a node is offline
 // or runs a version without support for standby clusters.
-func (o *Operator) DemoteClusterWith(ctx context.Context, req DemotionRequest) error {
+func (o *Operator) DemoteCluster(ctx context.Context, req DemotionRequest) error {
 	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("demote the cluster: %w", err)

@@ -39,7 +39,7 @@ func TestPromoteCluster(t *testing.T) {
 	d := newFakeCluster(t)
 	d.makeStandby()
 	o, _ := d.operator("operator")
-	require.NoError(t, o.PromoteCluster(t.Context(), "me"))
+	require.NoError(t, o.PromoteCluster(t.Context(), admin.PromotionRequest{By: "me"}))
 	now := d.Records()
 	require.Empty(t, now.Errs)
 	require.False(t, now.Follows())
@@ -52,7 +52,7 @@ func TestPromoteCluster(t *testing.T) {
 	require.False(t, now.Leader.Held(), "the primary must be elected")
 	require.True(t, clusterstate.Election(now).Founding, "all running nodes must vote")
 
-	require.NoError(t, o.PromoteCluster(t.Context(), "me"), "a second call must have no effect")
+	require.NoError(t, o.PromoteCluster(t.Context(), admin.PromotionRequest{By: "me"}), "a second call must have no effect")
 	require.Equal(t, now.Quorum.Value, d.Records().Quorum.Value)
 }
 
@@ -125,11 +125,11 @@ func TestPromoteClusterWithMissingNodes(t *testing.T) {
 			d.makeStandby()
 			c.change(d)
 			o, _ := d.operator("operator")
-			err := o.PromoteCluster(t.Context(), "me")
+			err := o.PromoteCluster(t.Context(), admin.PromotionRequest{By: "me"})
 			if c.lost != "" {
 				require.ErrorIs(t, err, admin.ErrRefused)
 				require.True(t, d.Records().Follows())
-				require.NoError(t, o.PromoteClusterWith(t.Context(), admin.PromotionRequest{AllowDataLoss: true}))
+				require.NoError(t, o.PromoteCluster(t.Context(), admin.PromotionRequest{AllowDataLoss: true}))
 				require.Equal(t, c.lost, d.Records().History.Value[0].Loss.Of.Node)
 				require.Equal(t, c.want, d.Records().Quorum.Value.Config)
 				return
@@ -181,7 +181,7 @@ func TestSwitchoverOfStandbyLeader(t *testing.T) {
 	_, err = o.ScheduleSwitchover(t.Context(), admin.SwitchoverRequest{})
 	require.ErrorContains(t, err, "another switchover")
 
-	require.NoError(t, o.PromoteCluster(t.Context(), "me"))
+	require.NoError(t, o.PromoteCluster(t.Context(), admin.PromotionRequest{By: "me"}))
 	now := d.Records()
 	require.Equal(t, record.SwitchoverFailed, now.SwitchoverState.Value, "the first primary must not run the old switchover")
 	require.Equal(t, id, now.Switchover.Value.ID)
@@ -231,7 +231,7 @@ func TestDemoteCluster(t *testing.T) {
 			d := newFakeCluster(t)
 			c.prepare(d)
 			o, _ := d.operator("operator")
-			err := o.DemoteCluster(t.Context(), "me")
+			err := o.DemoteCluster(t.Context(), admin.DemotionRequest{By: "me"})
 			if c.refused != "" {
 				require.ErrorIs(t, err, admin.ErrRefused)
 				require.ErrorContains(t, err, c.refused)
@@ -248,7 +248,7 @@ func TestDemoteCluster(t *testing.T) {
 			require.ErrorContains(t, err, request.Refused)
 			d.makeStandby()
 			require.NoError(t, o.AwaitDemotion(t.Context()))
-			require.NoError(t, o.DemoteCluster(t.Context(), "me"), "a second call must have no effect")
+			require.NoError(t, o.DemoteCluster(t.Context(), admin.DemotionRequest{By: "me"}), "a second call must have no effect")
 		})
 	}
 }

@@ -373,7 +373,7 @@ func (c *copies) demote(args []string) {
 	lossy := !s.other.records.Follows()
 	s.discardsCommits = lossy
 	demote := func(ctx context.Context, d *console) error {
-		if err := d.cmd.DemoteClusterWith(ctx, admin.DemotionRequest{By: d.agent.Name, AllowDataLoss: lossy}); err != nil {
+		if err := d.cmd.DemoteCluster(ctx, admin.DemotionRequest{By: d.agent.Name, AllowDataLoss: lossy}); err != nil {
 			return err
 		}
 		return d.cmd.AwaitDemotion(ctx)
@@ -415,7 +415,7 @@ func (c *copies) promote(args []string) {
 	s.undisturbed = false
 	c.operate(s, func(ctx context.Context, d *console) error {
 		req := admin.PromotionRequest{By: d.agent.Name}
-		if err := d.cmd.PromoteClusterWith(ctx, req); err != nil {
+		if err := d.cmd.PromoteCluster(ctx, req); err != nil {
 			return err
 		}
 		_, err := d.cmd.AwaitPromotion(ctx, req, operatorTimeout, nil)

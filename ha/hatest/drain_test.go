@@ -131,7 +131,9 @@ func TestDemotionDrains(t *testing.T) {
 		s := &sites{World: w, t: t}
 		s.Start()
 		s.awaitFollowing(far, near)
-		s.operate(near, func(ctx context.Context, o *admin.Operator) error { return o.DemoteCluster(ctx, "test") })
+		s.operate(near, func(ctx context.Context, o *admin.Operator) error {
+			return o.DemoteCluster(ctx, admin.DemotionRequest{By: "test"})
+		})
 		require.False(t, s.RunUntil(2*time.Second, func() bool { return !isRunning(w, "a") }))
 		require.True(t, s.RunUntil(time.Minute, func() bool { return s.records(near).Follows() }))
 	})

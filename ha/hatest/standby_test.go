@@ -213,7 +213,9 @@ func (s *sites) swapRoles(from, to site) {
 			heal = s.lag(from, to)
 		}
 		s.write(from)
-		s.operate(from, func(ctx context.Context, o *admin.Operator) error { return o.DemoteCluster(ctx, "test") })
+		s.operate(from, func(ctx context.Context, o *admin.Operator) error {
+			return o.DemoteCluster(ctx, admin.DemotionRequest{By: "test"})
+		})
 		for range 5 {
 			s.write(from)
 			s.RunFor(time.Duration(s.rand.IntN(4)) * time.Second)
@@ -235,7 +237,9 @@ func (s *sites) promote(of site) {
 	s.t.Helper()
 	for try := 0; s.records(of).Follows(); try++ {
 		require.Less(s.t, try, 60, "%s was not promoted", of.name)
-		s.operate(of, func(ctx context.Context, o *admin.Operator) error { return o.PromoteCluster(ctx, "test") })
+		s.operate(of, func(ctx context.Context, o *admin.Operator) error {
+			return o.PromoteCluster(ctx, admin.PromotionRequest{By: "test"})
+		})
 		s.RunFor(5 * time.Second)
 	}
 	require.True(s.t, s.RunUntil(5*time.Minute, func() bool { return s.primary(of) != "" }), "%s has no primary", of.name)
@@ -300,7 +304,9 @@ func TestStandbyCluster(t *testing.T) {
 					w.RunFor(time.Second)
 				}
 				require.True(t, w.RunUntil(5*time.Minute, func() bool {
-					s.operate(near, func(ctx context.Context, o *admin.Operator) error { return o.DemoteCluster(ctx, "test") })
+					s.operate(near, func(ctx context.Context, o *admin.Operator) error {
+						return o.DemoteCluster(ctx, admin.DemotionRequest{By: "test"})
+					})
 					w.RunFor(10 * time.Second)
 					return s.records(near).Follows()
 				}))
@@ -347,7 +353,9 @@ func (s *sites) promoteWithoutLeader(down time.Duration, allow bool) {
 	}
 	s.write(near)
 	s.RunFor(time.Second)
-	s.operate(near, func(ctx context.Context, o *admin.Operator) error { return o.DemoteCluster(ctx, "test") })
+	s.operate(near, func(ctx context.Context, o *admin.Operator) error {
+		return o.DemoteCluster(ctx, admin.DemotionRequest{By: "test"})
+	})
 	require.True(s.t, s.RunUntil(time.Minute, func() bool { return s.records(near).Follows() }))
 	require.GreaterOrEqual(s.t, s.records(far).Status.Value.Peak.Position.LSN, s.records(near).Quorum.Value.Standby.End.LSN,
 		"the standby cluster must have recorded the position that only one of its nodes has")
@@ -357,7 +365,7 @@ func (s *sites) promoteWithoutLeader(down time.Duration, allow bool) {
 	promote := func(allow bool) (err error) {
 		req := admin.PromotionRequest{By: "test", AllowDataLoss: allow}
 		s.operate(far, func(ctx context.Context, o *admin.Operator) error {
-			if err = o.PromoteClusterWith(ctx, req); err == nil {
+			if err = o.PromoteCluster(ctx, req); err == nil {
 				_, err = o.AwaitPromotion(ctx, req, time.Minute, nil)
 			}
 			return nil

@@ -96,7 +96,7 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 		}
 	}
 	req := admin.PromotionRequest{By: a.by(), AllowDataLoss: flags.allowLoss}
-	if err := o.PromoteClusterWith(ctx, req); err != nil {
+	if err := o.PromoteCluster(ctx, req); err != nil {
 		return c.words(ctx, err)
 	}
 	return a.awaitPromotion(ctx, c, o, req, flags.timeout)
@@ -195,7 +195,7 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 		}
 	}
 	defer stop.watch(ctx)()
-	if err := o.DemoteClusterWith(ctx, admin.DemotionRequest{By: a.by(), AllowDataLoss: flags.allowLoss}); err != nil {
+	if err := o.DemoteCluster(ctx, admin.DemotionRequest{By: a.by(), AllowDataLoss: flags.allowLoss}); err != nil {
 		return c.words(ctx, err)
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, limit, fmt.Errorf("timed out after %s", limit))
