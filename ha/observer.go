@@ -503,7 +503,7 @@ func (o *observer) recordsToSave(records Records) stored.Remembered {
 		kept.History[i].Report = nil
 	}
 	if config := records.Config.Value; config.Version > 0 {
-		config.Pause = false // not saved; see Records.ShowsPause
+		config.Pause = false // not saved, because the leader derives it from maintenance mode
 		kept.Config = &config
 	} else {
 		kept.Config = o.saved().Config // the record was deleted or corrupted

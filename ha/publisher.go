@@ -65,16 +65,6 @@ func (p *publisher) updateAliveLock(ctx context.Context, server pg.Status) {
 
 func (p *publisher) releaseAlive(ctx context.Context) { p.drop(ctx, &p.alive) }
 
-// hidePause executes the plan of publish.HidePause if it is due.
-func (p *publisher) hidePause(ctx context.Context, plan publish.Plan) {
-	if plan.Why == "" {
-		return
-	}
-	if err := p.commit(ctx, plan.Effect, plan.Txn); err != nil {
-		p.cfg.Logger.DebugContext(ctx, "could not clear the pause flag in the config record", "error", err)
-	}
-}
-
 // openSession opens the session that owns members/<host> if there is none.
 func (p *publisher) openSession(ctx context.Context) error {
 	ctx, cancel := p.request(ctx, "opening the session for members/"+p.cfg.Name)

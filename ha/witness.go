@@ -3,8 +3,6 @@ package ha
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/role"
@@ -68,10 +66,8 @@ func (n *Node) witnessStep(ctx context.Context, plan role.Plan, v observation) (
 	}
 	recorded := n.isRecordedIn(v.recorded())
 	hasCompleteWAL := v.data == role.DataPresent && !belowMinRecoveryPoint(n.memory.State())
-	switch outdated := clusterstate.WithoutWitnessSupport(v.records); {
+	switch {
 	case !recorded && n.settings.NoSync: // such a witness must not see the data
-	case !recorded && len(outdated) > 0:
-		n.why = fmt.Sprintf("waiting for an upgrade of pghad on %s, which would mistake a witness for a replica", strings.Join(outdated, ", "))
 	// A witness stops with its agent, and no operator can start it by hand. See follow.State.Watch.
 	case inMaintenance && v.server.Ended() && hasCompleteWAL:
 		if err := n.memory.Update(func(s *LocalState) { s.Detached = true }); err != nil {

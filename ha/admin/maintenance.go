@@ -283,12 +283,10 @@ func (o *Operator) AwaitMaintenance(ctx context.Context, on bool, progress func(
 }
 
 // AwaitPause waits until maintenance mode is on or off, as requested, and Config.Pause, the flag
-// that Patroni's tools read, has the same state. It does not wait for the flag while a node that
-// runs an older version prevents the flag from being set. If ctx is done, it returns the cause of
-// ctx.
+// that Patroni's tools read, has the same state. If ctx is done, it returns the cause of ctx.
 func (o *Operator) AwaitPause(ctx context.Context, on bool) error {
 	err := o.watch(ctx, func(now stored.Cluster, err error) bool {
-		return err == nil && now.Maintenance.On() == on && now.Config.Value.Pause == now.ShowsPause()
+		return err == nil && now.Maintenance.On() == on && now.Config.Value.Pause == on
 	})
 	if err != nil {
 		return fmt.Errorf("wait for maintenance: %w", err)

@@ -231,8 +231,8 @@ type DemotionRequest struct {
 // primary, data that only this cluster has is discarded. The call has no effect if the cluster is
 // already a standby cluster. Use AwaitDemotion to wait for the result.
 //
-// It returns ErrRefused if there is no leader, if maintenance mode is on, or if a node is offline
-// or runs a version without support for standby clusters.
+// It returns ErrRefused if there is no leader, if maintenance mode is on, or if a quorum member
+// is offline.
 func (o *Operator) DemoteCluster(ctx context.Context, req DemotionRequest) error {
 	nonce, err := defaults.Nonce(o.cfg.Rand)
 	if err != nil {
@@ -269,8 +269,7 @@ func (o *Operator) demoting(now stored.Cluster, request stored.Demotion) (dcs.Tx
 	}, nil
 }
 
-// notDemotable explains why the cluster cannot become a standby cluster now, or returns "". An
-// older version would mistake a standby cluster's records for lost ones and might rebuild them.
+// notDemotable explains why the cluster cannot become a standby cluster now, or returns "".
 func notDemotable(now stored.Cluster) string {
 	if _, err := now.InOffice(); err != nil {
 		return "there is no leader: " + err.Error()
@@ -278,14 +277,9 @@ func notDemotable(now stored.Cluster) string {
 	if now.Maintenance.On() {
 		return "maintenance mode is on"
 	}
-	for _, h := range now.Members {
-		if !h.Value.StandbyClusters {
-			return h.Name + " runs a pghad version that does not support standby clusters; upgrade it first"
-		}
-	}
 	for _, m := range now.Quorum.Value.D() {
 		if _, present := now.Member(m.Node); !present {
-			return m.Node + " is offline and may run a version that does not support standby clusters; start it first"
+			return m.Node + " is offline; start it first"
 		}
 	}
 	return ""

@@ -208,23 +208,14 @@ func TestAwaitSwitchoverOfStandbyLeader(t *testing.T) {
 
 func TestDemoteCluster(t *testing.T) {
 	t.Parallel()
-	upgrade := func(d *fakeCluster, nodes ...string) {
-		for _, name := range nodes {
-			d.Put(map[string]any{d.keys.Member(name): stored.Member{Format: 1, Role: "replica", Incarnation: "1", StandbyClusters: true}})
-		}
-	}
 	for name, c := range map[string]struct {
 		prepare func(d *fakeCluster)
 		refused string // "" if the request must be stored
 	}{
-		"healthy":             {prepare: func(d *fakeCluster) { upgrade(d, "a", "b", "c") }},
-		"an older version":    {prepare: func(d *fakeCluster) { upgrade(d, "a", "b") }, refused: "c runs a pghad version that does not support standby clusters; upgrade it first"},
-		"a member is offline": {prepare: func(d *fakeCluster) { upgrade(d, "a", "b"); d.Put(map[string]any{d.keys.Member("c"): nil}) }, refused: "c is offline"},
-		"there is no leader":  {prepare: func(d *fakeCluster) { upgrade(d, "a", "b", "c"); d.Put(map[string]any{d.keys.Leader(): nil}) }, refused: "there is no leader"},
-		"maintenance": {prepare: func(d *fakeCluster) {
-			upgrade(d, "a", "b", "c")
-			d.Put(map[string]any{d.keys.Maintenance(): "enable"})
-		}, refused: "maintenance mode is on"},
+		"healthy":             {prepare: func(*fakeCluster) {}},
+		"a member is offline": {prepare: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Member("c"): nil}) }, refused: "c is offline"},
+		"there is no leader":  {prepare: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Leader(): nil}) }, refused: "there is no leader"},
+		"maintenance":         {prepare: func(d *fakeCluster) { d.Put(map[string]any{d.keys.Maintenance(): "enable"}) }, refused: "maintenance mode is on"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

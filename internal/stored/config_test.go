@@ -73,21 +73,3 @@ func TestConfigPause(t *testing.T) {
 	require.Empty(t, EncodeWithPause(record.Config{}, false), "the record must be readable by the oldest version")
 	require.NotContains(t, string(EncodeWithPause(set, false)), "pause")
 }
-
-func TestShowsPause(t *testing.T) {
-	t.Parallel()
-	supported, unable := Host{Value: Member{Pause: new(bool)}}, Host{}
-	for _, test := range []struct {
-		mode    record.MaintenanceMode
-		members []Host
-		want    bool
-	}{
-		{record.MaintenanceOff, []Host{supported, supported}, false},
-		{record.MaintenanceOn, []Host{supported, supported}, true},
-		{record.MaintenanceLeaving, []Host{supported, supported}, true},
-		{record.MaintenanceOn, []Host{supported, unable}, false},
-	} {
-		now := Cluster{Maintenance: Maintenance{Mode: record.Rec[record.MaintenanceMode]{Value: test.mode}}, Members: test.members}
-		require.Equal(t, test.want, now.ShowsPause(), "%+v", test)
-	}
-}

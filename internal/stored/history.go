@@ -80,9 +80,7 @@ func (h History) With(term Term) History {
 	return next
 }
 
-// Began returns the history with term appended. It drops all but the newest 250 entries, but only
-// if every node reports that it supports a truncated history (Member.ShortHistory). Older versions
-// would mistake the dropped entries for lost records.
+// Began returns the history with term appended. It drops all but the newest 250 entries.
 func (c Cluster) Began(term Term) History {
 	committed := c.Status.Value.Committed.Position
 	start := pg.Position{Timeline: term.Parent, LSN: term.Begins}
@@ -92,20 +90,6 @@ func (c Cluster) Began(term Term) History {
 		term.Covers = committed
 	}
 	next := c.History.Value.With(term)
-	supported := func(node string) bool {
-		info, ok := c.Member(node)
-		return ok && info.ShortHistory
-	}
-	for _, m := range c.Quorum.Value.D() {
-		if !supported(m.Node) {
-			return next
-		}
-	}
-	for _, h := range c.Members {
-		if !supported(h.Name) {
-			return next
-		}
-	}
 	if len(next) > keptTerms {
 		origin := Origin(next, Quorum{})
 		next = next[len(next)-keptTerms:]

@@ -1,7 +1,6 @@
 package stored
 
 import (
-	"slices"
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
@@ -17,12 +16,6 @@ type Maintenance struct {
 // On reports whether maintenance mode is in effect, so that no node may change its role or start or
 // stop its server automatically. It remains true until the end of maintenance is confirmed.
 func (m Maintenance) On() bool { return m.Mode.Value != record.MaintenanceOff }
-
-// ShowsPause reports whether Config.Pause should be set. It is false while any running node is too
-// old to read a record with that field.
-func (c Cluster) ShowsPause() bool {
-	return c.Maintenance.On() && !slices.ContainsFunc(c.Members, func(h Host) bool { return h.Value.Pause == nil })
-}
 
 // Time returns Since as a time, or zero if it is invalid.
 func (m Maintenance) Time() time.Time {

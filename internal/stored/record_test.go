@@ -71,13 +71,10 @@ func TestHistoryKeepsBegins(t *testing.T) {
 	requireRoundTrip(t, stored.History{{ID: 9, Primary: "d", Timeline: 5, Parent: 4, Begins: 0x7000000}})
 }
 
-// TestHistoryTruncation verifies that the history is truncated only when all nodes support that,
-// and that truncated entries do not count as lost.
+// TestHistoryTruncation verifies that truncated entries do not count as lost.
 func TestHistoryTruncation(t *testing.T) {
 	t.Parallel()
-	supported := stored.Host{Name: "a", Rec: record.Rec[stored.Member]{Value: stored.Member{ShortHistory: true}}}
-	c := stored.Cluster{Members: []stored.Host{supported}}
-	c.Quorum.Value.Primary = member("a")
+	var c stored.Cluster
 	var whole stored.History
 	for id := range uint64(300) {
 		term := stored.Term{ID: id + 1, Primary: "a", Timeline: pg.Timeline(id + 1), Parent: pg.Timeline(id), SwitchAt: pg.LSN(id + 1)}
@@ -90,12 +87,6 @@ func TestHistoryTruncation(t *testing.T) {
 	require.Zero(t, whole.Forked(c.History.Value))
 	require.Equal(t, pg.Timeline(299), whole.Lost(append(c.History.Value[:248:248], whole[299])), "a missing later entry must count as lost")
 	require.Empty(t, c.History.Value.Unrecorded(pg.Lineage{Timeline: 7}), "a truncated timeline must not be reported")
-
-	old := stored.Host{Name: "b"}
-	c.Members = append(c.Members, old)
-	require.Len(t, c.Began(stored.Term{ID: 301}), 251, "an older version would consider truncated entries lost")
-	c.Members = nil
-	require.Len(t, c.Began(stored.Term{ID: 301}), 251, "an offline node's version is unknown")
 }
 
 // TestUnrecordedTimelines verifies that data from a manual promotion is detected by its timeline

@@ -167,8 +167,8 @@ type Member struct {
 	Follows         string              `json:"follows,omitempty"`     // the node that Upstream belongs to
 	Maintenance     bool                `json:"maintenance,omitempty"` // the node has confirmed maintenance mode
 	Config          *record.ConfigState `json:"config,omitempty"`
-	// Pause duplicates Maintenance for Patroni's tools. It is nil in records from older versions,
-	// which cannot read a `config` record that contains Config.Pause.
+	// Pause duplicates Maintenance for Patroni's tools. It is always set, because 2d7d318b would
+	// otherwise remove Config.Pause.
 	Pause *bool `json:"pause,omitempty"`
 	// Remembers holds the node's cached copy of the cluster records. It is set only while the
 	// records in the store are older than that copy.
@@ -215,12 +215,11 @@ type Member struct {
 	StaleRecords []string `json:"stale_records,omitempty"`
 	// CommitBlocked is true if a commit on the primary has waited for its standbys for half a TTL.
 	CommitBlocked bool `json:"commit_blocked,omitempty"`
-	// ShortHistory is true if the node can read a history whose oldest entries were dropped.
-	ShortHistory bool `json:"short_history,omitempty"`
-	// StandbyClusters is true if the node supports standby clusters.
+	// ShortHistory, StandbyClusters and Witnesses are always true. Only 2d7d318b reads them, and
+	// without them it keeps the whole history, and refuses demotions and witnesses.
+	ShortHistory    bool `json:"short_history,omitempty"`
 	StandbyClusters bool `json:"standby_clusters,omitempty"`
-	// Witnesses is true if the node supports clusters with a witness.
-	Witnesses bool `json:"witnesses,omitempty"`
+	Witnesses       bool `json:"witnesses,omitempty"`
 	// ProtectsCommits is the server's pg.Status.ProtectsCommits.
 	ProtectsCommits bool `json:"protects_commits,omitempty"`
 	// Warm is the percentage of the primary's shared buffers that a replica has loaded, or nil if warming
@@ -228,8 +227,8 @@ type Member struct {
 	Warm *int `json:"warm_percent,omitempty"`
 	// ManualFailover is true if the node demands that only an operator replaces the primary.
 	ManualFailover bool `json:"manual_failover,omitempty"`
-	// Level identifies the node's later capabilities. From level 1, it survives an interrupted
-	// segment switch, supports a separate role for witnesses, and respects ManualFailover.
+	// Level is always 1. Only 2d7d318b reads it, and without it refuses witnesses and drops the
+	// default of archive_timeout.
 	Level int `json:"level,omitempty"`
 	// Witness is true if the node stores only WAL, and OldestWAL is the start of that WAL.
 	Witness   bool   `json:"witness,omitempty"`

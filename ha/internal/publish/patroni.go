@@ -10,7 +10,7 @@ import (
 // Pause keeps the `pause` field of `config`, which only Patroni's tools read, consistent with
 // maintenance mode. Only the leader calls it.
 func Pause(now stored.Cluster) Plan {
-	on := now.ShowsPause()
+	on := now.Maintenance.On()
 	keys := now.Keys
 	if now.Config.Exists() && now.Config.Value.Pause == on {
 		return Plan{}
@@ -28,16 +28,6 @@ func Pause(now stored.Cluster) Plan {
 	plan.Txn.If = []dcs.Guard{now.Config.Guard(keys.Config()), now.Maintenance.Mode.Guard(keys.Maintenance())}
 	plan.Txn.Then = []dcs.Op{{Key: keys.Config(), Value: stored.EncodeWithPause(now.Config.Value, on)}}
 	return plan
-}
-
-// HidePause removes `pause` from `config` if the leader runs an older release, which can neither
-// read a record with that field nor remove it. Every node calls it.
-func HidePause(now stored.Cluster) Plan {
-	leader, there := now.Member(now.Leader.Holder)
-	if !now.Config.Value.Pause || !there || leader.Pause != nil {
-		return Plan{}
-	}
-	return Pause(now)
 }
 
 // Switchover publishes the scheduled switchover for Patroni's tools. Only the leader calls it. It

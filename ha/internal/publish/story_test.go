@@ -219,7 +219,7 @@ func (s *story) observe() string {
 	require.NoError(s.t, err)
 	s.view.Records = stored.Parse(s.keys, kvs)
 	require.Empty(s.t, s.view.Records.Errs)
-	output := s.commit(publish.HidePause(s.view.Records)) + s.commit(s.state.Step(s.view))
+	output := s.commit(s.state.Step(s.view))
 	if s.view.Leads {
 		output += s.commit(s.state.Lead(s.view, s.status, 1)) + s.commit(publish.Pause(s.view.Records)) + s.commit(publish.Switchover(s.view.Records))
 	}
