@@ -21,12 +21,8 @@ import (
 // disabled or masked, because other units depend on it. A drop-in therefore turns it into a stand-in,
 // which starts nothing and is active once pghad is.
 
-const (
-	// standInFile sorts after other drop-ins, so that none of them brings the commands back.
-	standInFile = "zzzz-pghad.conf"
-	// conditionFile is the drop-in with which bd004cca blocked a service.
-	conditionFile = "pghad.conf"
-)
+// standInFile sorts after other drop-ins, so that none of them brings the commands back.
+const standInFile = "zzzz-pghad.conf"
 
 // standInTemplate takes the command line for a reload. A service that is running when it gets these
 // settings stays active after its server has exited, so its dependents keep running.

@@ -118,16 +118,8 @@ func (w *Warmer) cleanUpIfDue(ctx context.Context) {
 	list.cleanupFailed = time.Now()
 }
 
-const (
-	// formerSchemaQuery finds the schema that earlier versions created for pg_buffercache.
-	formerSchemaQuery = "SELECT FROM pg_namespace WHERE nspname = 'pghad_warm'"
-	// formerObjectsQuery returns the commands that remove what earlier versions may have created.
-	formerObjectsQuery = `SELECT 'DROP EXTENSION ' || extname FROM pg_extension
-WHERE (extname, extnamespace::regnamespace::text) IN (('pg_prewarm', 'pg_catalog'), ('pg_buffercache', 'pghad_warm'));
-SELECT 'DROP SCHEMA pghad_warm' FROM pg_namespace WHERE nspname = 'pghad_warm'`
-	// allDatabasesQuery includes templates, because a database may have become one after it was warmed.
-	allDatabasesQuery = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
-)
+// allDatabasesQuery includes templates, because a database may have become one after it was warmed.
+const allDatabasesQuery = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit <> -2"
 
 // cleanUp drops the functions if warming is off, and reports the extensions of earlier versions. It
 // needs only one session in a cluster that has never used warming.
@@ -152,14 +144,8 @@ func (w *Warmer) cleanUp(ctx context.Context, on bool) error {
 }
 
 func (w *Warmer) cleanUpDatabase(ctx context.Context, database string, on bool) error {
-	rows, err := w.Server.Query(ctx, database, formerObjectsQuery)
-	if err != nil {
+	if err := w.reportFormerObjects(ctx, database); err != nil {
 		return err
-	}
-	if len(rows) > 0 {
-		// Nothing records who created an extension, and the user may rely on it by now.
-		w.Logger.WarnContext(ctx, "an earlier version of pghad may have created an extension that only a superuser can restore from a dump; "+
-			"unless you use it, run the command in that database", "database", database, "command", strings.Join(slices.Concat(rows...), "; "))
 	}
 	if on {
 		return nil

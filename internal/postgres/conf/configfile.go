@@ -341,21 +341,16 @@ func (c *Files) KeepUserFile() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	base, err := host.ReadIfExists(c.dataPath(BaseFile))
+	text, baseIsObsolete, err := c.migrateUserFile(old)
 	if err != nil {
 		return "", err
-	}
-	text := withInclude(CommentOut(old, dataDirectory))
-	converted := withInclude(CommentOut(base, dataDirectory))
-	if strings.HasPrefix(old, GeneratedBy) { // earlier versions generated this file and kept the user's in BaseFile
-		text = converted
 	}
 	if text != old || damaged {
 		if err := c.User.WriteFile(path, []byte(text)); err != nil {
 			return "", err
 		}
 	}
-	if base != "" && converted == text {
+	if baseIsObsolete {
 		return text, c.User.RemoveDurably(c.dataPath(BaseFile))
 	}
 	return text, nil

@@ -109,7 +109,7 @@ func (d *Directory) SealOutline(journal *Journal, written Written) error {
 
 // MustBeWhole returns an error if the data directory holds an outline.
 func (d *Directory) MustBeWhole() error {
-	journal, _, err := d.JournalFile().Read()
+	journal, _, err := d.ReadJournal()
 	if err == nil && journal.Outline {
 		err = fmt.Errorf("the rewound data has not been merged with the retained data; call TakeBack or GiveUp first: %w", pg.ErrIncompleteCopy)
 	}
@@ -119,7 +119,7 @@ func (d *Directory) MustBeWhole() error {
 // mergeOutline turns the outline that has replaced the data, if any, into complete data. It consumes
 // the old relation files. After an interruption it continues with those that are left.
 func (d *Directory) mergeOutline() error {
-	journal, _, err := d.JournalFile().Read()
+	journal, _, err := d.ReadJournal()
 	if err != nil || !journal.Outline {
 		return err
 	}

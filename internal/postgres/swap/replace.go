@@ -50,8 +50,7 @@ type Journal struct {
 	From  string `json:"from"`
 	// HadData is true if the data directory existed before the clone.
 	HadData bool `json:"had_data"`
-	// Sites lists the directories whose content the copy replaces, starting with the data
-	// directory. It is empty in journals written by earlier versions; see sitesOf.
+	// Sites lists the directories whose content the copy replaces, starting with the data directory.
 	Sites []Site `json:"sites,omitempty"`
 	// Outline is true if the copy is an outline that has not been merged with the old data.
 	Outline bool `json:"outline,omitempty"`
@@ -75,28 +74,29 @@ func (d *Directory) JournalFile() host.StateFile[Journal] {
 	return file
 }
 
+// ReadJournal returns the content of JournalFile in the current format, and whether the file exists.
+func (d *Directory) ReadJournal() (Journal, bool, error) {
+	journal, found, err := d.JournalFile().Read()
+	if found {
+		journal = d.migrateJournal(journal)
+	}
+	return journal, found, err
+}
+
 // Keeps reports whether the data from before a clone is still retained.
 func (d *Directory) Keeps() (bool, error) {
-	journal, found, err := d.JournalFile().Read()
+	journal, found, err := d.ReadJournal()
 	return err == nil && found && journal.Phase == Keeping, err
 }
 
 // MustKeepNothing returns an error if old data is retained. A new copy must not start in that case,
 // because only the caller knows whether the old data is still needed.
 func (d *Directory) MustKeepNothing() error {
-	journal, found, err := d.JournalFile().Read()
+	journal, found, err := d.ReadJournal()
 	if err == nil && found && journal.Phase == Keeping {
-		err = fmt.Errorf("data from before the last clone is retained in %s; call TakeBack or GiveUp first", d.sitesOf(journal)[0].OldDir())
+		err = fmt.Errorf("data from before the last clone is retained in %s; call TakeBack or GiveUp first", journal.Sites[0].OldDir())
 	}
 	return err
-}
-
-// sitesOf returns the directories of a clone. Earlier versions renamed only the data directory.
-func (d *Directory) sitesOf(journal Journal) []Site {
-	if len(journal.Sites) == 0 {
-		return []Site{{Dir: d.DataDir}}
-	}
-	return journal.Sites
 }
 
 // Begin checks the preconditions of a clone and writes its journal.
@@ -250,7 +250,7 @@ func (d *Directory) Repair() error {
 	if err := d.repairRetention(); err != nil {
 		return err
 	}
-	journal, found, err := d.JournalFile().Read()
+	journal, found, err := d.ReadJournal()
 	if err != nil || !found || journal.Phase == Keeping {
 		return err
 	}
@@ -268,9 +268,8 @@ func (d *Directory) Repair() error {
 // any part of the copy that was moved in, so that everything left in a directory belongs to the old
 // content.
 func (d *Directory) undoSwap(journal Journal) error {
-	sites := d.sitesOf(journal)
 	if journal.Phase == Placing {
-		for _, s := range sites {
+		for _, s := range journal.Sites {
 			if !s.Inside {
 				continue // moveBack removes the whole directory
 			}
@@ -286,7 +285,7 @@ func (d *Directory) undoSwap(journal Journal) error {
 	if journal.Phase != cloneSwapping {
 		return nil
 	}
-	for _, s := range sites {
+	for _, s := range journal.Sites {
 		if err := d.moveBack(s, journal.HadData); err != nil {
 			return err
 		}
@@ -311,11 +310,11 @@ func (d *Directory) Finish() error {
 
 // removeClone removes the temporary directories of a clone, and then its journal.
 func (d *Directory) removeClone() error {
-	journal, found, err := d.JournalFile().Read()
+	journal, found, err := d.ReadJournal()
 	if err != nil || !found {
 		return err
 	}
-	for _, s := range d.sitesOf(journal) {
+	for _, s := range journal.Sites {
 		d.dispose(s, s.NewDir())
 		d.dispose(s, s.OldDir())
 	}
@@ -512,7 +511,11 @@ func (d *Directory) SaveOwnFiles() error {
 // its own keeps the source's, because replaying the source's WAL requires the same limits.
 func (d *Directory) RestoreOwnFiles() error {
 	for _, name := range ownFiles {
-		if err := d.User.CopyFile(d.dataPath(name), d.statePath("own."+name)); err != nil {
+		saved, err := d.savedCopy(name)
+		if err != nil {
+			return err
+		}
+		if err := d.User.CopyFile(d.dataPath(name), saved); err != nil {
 			return fmt.Errorf("could not restore %s: %w", name, err)
 		}
 	}
@@ -528,11 +531,7 @@ func (d *Directory) RestoreOwnFiles() error {
 			return fmt.Errorf("could not restore %s: %w", entry.Name(), err)
 		}
 	}
-	// An interrupted copy by an earlier version saved the user's configuration as BaseFile.
-	if exists, err := host.Exists(d.statePath("own." + conf.MainFile)); err != nil || exists {
-		return err
-	}
-	return d.User.CopyFile(d.dataPath(conf.MainFile), d.statePath("own."+conf.BaseFile))
+	return nil
 }
 
 // KeepOwnFiles makes the next clone restore the files saved by SaveOwnFiles, even if the data

@@ -71,13 +71,8 @@ const (
 // Work returns the replacement that is in progress on this node, if there is one.
 func (n *Node) Work() (Work, bool, error) {
 	w, found, err := workFile(n.cfg).Read()
-	if found && w.Replacement.LastTerm.ID == 0 {
-		// Earlier releases do not record the term. The node has not run since the confirmation, so
-		// its state shows a term from before then. That term is known to have ended only if this
-		// node was its primary.
-		if last, err := n.RememberedTerm(); err == nil && last.Primary == n.cfg.Node {
-			w.Replacement.LastTerm = last
-		}
+	if found {
+		w = n.migrateWork(w)
 	}
 	return w, found, err
 }

@@ -28,10 +28,9 @@ type undoPoint struct {
 }
 
 // nextUndoPoint determines which data --undo returns to after the node has replaced its data with
-// that of generation g. The last argument is the previous undo point, kept lists the retired data,
-// and old describes the data that is being replaced. Consecutive restores without --finish count as
-// attempts at one recovery, and --undo skips all of them.
-func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g stored.Generation) undoPoint {
+// that of generation g. The last and old arguments describe the data that is being replaced.
+// Consecutive restores without --finish count as attempts at one recovery, and --undo skips all of them.
+func nextUndoPoint(last undoPoint, old safeguard.Marker, g stored.Generation) undoPoint {
 	first := g
 	for repeatsRestore(first) {
 		first = *first.Previous
@@ -40,11 +39,9 @@ func nextUndoPoint(last undoPoint, kept []Former, old safeguard.Marker, g stored
 	switch {
 	case g.Cause == record.GenerationUndone:
 		return undoPoint{Undone: true}
-	case attempt && last.Number == old.Number:
+	case attempt:
 		return undoPoint{Back: last.Back}
-	case attempt && len(kept) > 0: // An earlier release made the first attempt.
-		return undoPoint{Back: &kept[0].Number}
-	case attempt, first.Previous != nil && old.Term != 0 && old.Term < first.Previous.Term: // The node never had that data.
+	case first.Previous != nil && old.Term != 0 && old.Term < first.Previous.Term: // The node never had that data.
 		return undoPoint{}
 	}
 	return undoPoint{Back: &old.Number}
@@ -70,7 +67,10 @@ func (n *Node) saveUndoPoint(old, next safeguard.Marker, g stored.Generation) er
 	if err != nil {
 		return err
 	}
-	point := nextUndoPoint(last, kept, old, g)
+	if last.Number != old.Number {
+		last = deriveUndoPoint(kept)
+	}
+	point := nextUndoPoint(last, old, g)
 	point.Number = next.Number
 	point.Restored = g.Cause == record.GenerationRestored
 	return undoFile(n.cfg).Write(point)
@@ -91,8 +91,8 @@ func (n *Node) UndoTarget(upgrade bool) (Former, error) {
 	if err := errors.Join(errKept, errNumber, err); err != nil {
 		return Former{}, err
 	}
-	if (!found || point.Number != number) && len(kept) > 0 { // An earlier release retired the data.
-		point = undoPoint{Back: &kept[0].Number}
+	if !found || point.Number != number {
+		point = deriveUndoPoint(kept)
 	}
 	index := slices.IndexFunc(kept, func(d Former) bool { return point.Back != nil && d.Number == *point.Back })
 	if current, err := n.keeper.Inspect(); err == nil && upgrade {

@@ -41,7 +41,7 @@ func TestUndoPoint(t *testing.T) {
 				g.Finished = "yes"
 			}
 			if !missed {
-				point = nextUndoPoint(point, nil, marker, g)
+				point = nextUndoPoint(point, marker, g)
 				marker = marker.Joined(g)
 				point.Number = marker.Number
 			}
