@@ -53,6 +53,10 @@ func IsolateBuilder(ctx context.Context) error {
 	return Isolate()
 }
 
+// LastRelease is the only commit whose nodes can run in one cluster with those of this commit.
+// scripts/prove reads this line.
+const LastRelease = "2d7d318b"
+
 // BuildRelease builds pghad from a commit in this repository's history, for a package in
 // internal/test/integration.
 func BuildRelease(tb testing.TB, released string) string {

@@ -333,7 +333,7 @@ func (c *cluster) createNodes() {
 		list = append(list, n.name+"="+n.address)
 	}
 	for _, n := range c.hosts {
-		if m, ok := n.machine.(*container); ok && m.site.release != "" && (c.released || c.seed%2 == 1 && c.layout == layoutServers) {
+		if m, ok := n.machine.(*container); ok && m.site.release != "" && c.seed%2 == 1 && c.layout == layoutServers {
 			c.released = true
 			c.check(m.installPghad(c.t.Context(), m.site.release))
 		}
@@ -446,7 +446,7 @@ func (c *cluster) dsn(flags ...string) *pgconn.Config {
 	if slices.Contains(c.nodes, c.authority) {
 		from = c.authority
 	}
-	text, warning, err := c.output(from, append([]string{"pghad", "dsn", "--url"}, flags...)...)
+	text, _, err := c.output(from, append([]string{"pghad", "dsn", "--url"}, flags...)...)
 	c.check(err)
 	address, query, _ := strings.Cut(text, "?")
 	options, err := url.ParseQuery(query)
@@ -455,10 +455,6 @@ func (c *cluster) dsn(flags ...string) *pgconn.Config {
 	options.Set("connect_timeout", "2")
 	config, err := pgconn.ParseConfig(address + "?" + options.Encode())
 	c.check(err)
-	if known := c.client.config; config.Password == "" && warning != "" && c.released {
-		// Earlier releases kept the credentials only on the first host. The application still has them.
-		config.User, config.Password, config.Database = known.User, known.Password, known.Database
-	}
 	return config
 }
 

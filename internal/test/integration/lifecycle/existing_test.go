@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -335,7 +336,7 @@ func TestExistingByHand(t *testing.T) {
 }
 
 // TestLeave checks the defaults of a new cluster, and ends it while one node is down. The other nodes
-// run an earlier release, and neither may become a primary.
+// run the last release, and neither may become a primary.
 func TestLeave(t *testing.T) {
 	prove.Only(t, "existing")
 	o := newOperator(t)
@@ -347,12 +348,11 @@ func TestLeave(t *testing.T) {
 	o.pghad(db1, "edit-config --yes --wait --set postgres.parameters.max_wal_size=333MB")
 	o.equal("-900", o.must(db1, "systemctl", "show", "--value", "--property=OOMScoreAdjust", "pghad"))
 
-	release := buildRelease(t, t.TempDir(), "d38a32e7")
+	release := buildRelease(t, t.TempDir(), testbed.LastRelease)
 	for _, n := range []*node{db2, db3} {
 		o.stop(n)
 		m, _ := n.machine.(*container) // the operator's hosts are containers
 		o.check(m.installPghad(t.Context(), release))
-		o.must(n, "sed", "-i", "/^  defaults:/,+4d; /protect_commits/d", configFile)
 		o.start(n)
 		o.awaitHealthy()
 	}

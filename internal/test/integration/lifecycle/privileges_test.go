@@ -5,12 +5,9 @@ import (
 	"fmt"
 	"os"
 	"strings"
-	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
-
-	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // secret returns the content of a file in a node's /etc/pghad, or "" if it does not exist.
@@ -70,31 +67,4 @@ func (c *cluster) verifyPrivileges() {
 	if c.hasWitness() {
 		require.Empty(c.t, c.witnessSessions())
 	}
-}
-
-// TestWitnessFromRelease upgrades a cluster whose witness has a superuser's certificate, one node at
-// a time while a client writes. It then restricts the witness as
-// UPGRADING.md describes.
-func TestWitnessFromRelease(t *testing.T) {
-	prove.Only(t, "lifecycle")
-	c := newCluster(t, newContainers(t, newImage(t, "0c4a4dee"), 0), 0)
-	c.layout, c.released = layoutWitness, true
-	c.create()
-	const warning = "old certificate works until the CA is replaced"
-	require.NotEmpty(t, c.witnessSessions())
-	c.perform("rotate-passwords")
-	c.perform("reinit-witness") // It needs the new password.
-	c.rotate(c.authority, "ca")
-	c.rotate(c.authority, "certificates")
-	require.Contains(t, c.pghad(c.authority, "check"), warning)
-	c.rotate(c.authority, "ca --finish")
-	c.perform("rotate-passwords")
-	c.verifyPrivileges()
-	for _, n := range c.nodes {
-		require.NotContains(t, c.pghad(n, "check"), "Restricting an existing witness")
-	}
-	c.must(c.witness(), "grep", "-qx", `\*:\*:\*:replicator:`, dataDir+".pghad/passfile")
-	c.check(c.expect(c.primary(), "SHOW archive_timeout", "5min"))
-	c.survive(c.primary())
-	c.verifyRows()
 }

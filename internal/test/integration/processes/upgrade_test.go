@@ -16,41 +16,29 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// released lists the commits, oldest first, whose clusters and binaries all later versions must
-// remain compatible with.
-var released = []string{"d5be1ef", "6b01107", "65c80fde", "a6dac857", "0c4a4dee", "d38a32e7", "bd004cca", "2d7d318b"}
-
-// TestUpgrade performs a rolling upgrade of a cluster created by a released version while clients
+// TestUpgrade performs a rolling upgrade of a cluster created by the last release while clients
 // write, and downgrades one node again. No commit may be lost, and no node may be re-cloned or
 // rewound.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
-	for _, commit := range released {
-		t.Run(commit, func(t *testing.T) {
-			t.Parallel()
-			before := testbed.BuildRelease(t, commit)
-			t.Run("etcd", func(t *testing.T) { upgrade(startWith(t, before, nil, "etcd", 3), before, commit != released[0]) })
-			if commit != released[len(released)-1] {
-				return
-			}
-			t.Run("zookeeper", func(t *testing.T) { upgrade(startWith(t, before, nil, "zookeeper", 3), before, true) })
-			t.Run("embedded", func(t *testing.T) {
-				cfg := testbed.ClusterConfig{Binary: before, Net: testbed.StartNet(t), Init: true}
-				upgrade(startAs(t, cfg, testbed.StoreEmbedded, 3), before, true)
-			})
-			t.Run("unprotected", func(t *testing.T) {
-				c := startAs(t, testbed.ClusterConfig{Binary: before, Net: testbed.StartNet(t), Untrusted: true}, "etcd", 3)
-				upgrade(c, before, true)
-				requireAccessWaits(c)
-			})
-		})
+	before := testbed.BuildRelease(t, testbed.LastRelease)
+	for _, store := range []string{"etcd", "zookeeper"} {
+		t.Run(store, func(t *testing.T) { upgrade(startWith(t, before, nil, store, 3), before) })
 	}
+	t.Run("embedded", func(t *testing.T) {
+		cfg := testbed.ClusterConfig{Binary: before, Net: testbed.StartNet(t), Init: true}
+		upgrade(startAs(t, cfg, testbed.StoreEmbedded, 3), before)
+	})
+	t.Run("unprotected", func(t *testing.T) {
+		c := startAs(t, testbed.ClusterConfig{Binary: before, Net: testbed.StartNet(t), Untrusted: true}, "etcd", 3)
+		upgrade(c, before)
+		requireAccessWaits(c)
+	})
 }
 
-// upgrade runs the upgrade test on a cluster of the given binary. readsPause is false for the first
-// release, which cannot read the pause flag that is written for Patroni's tools.
-func upgrade(c *cluster, before string, readsPause bool) {
+// upgrade runs the upgrade test on a cluster of the given binary.
+func upgrade(c *cluster, before string) {
 	t := c.t
 	t.Helper()
 	after := program(t)
@@ -69,14 +57,14 @@ func upgrade(c *cluster, before string, readsPause bool) {
 	change("b", after)
 	change("a", after) // hands over to an upgraded node
 
-	// Downgrade the leader in maintenance mode. The pause flag for Patroni's tools is published
-	// only while every node can read it.
+	// Downgrade the leader in maintenance mode. It removes the pause flag for Patroni's tools
+	// unless the upgraded nodes publish that they can read it.
 	c.moveTo("b")
 	_, err := c.Command(c.waitCtx(), "maintenance", "enable", "--wait")
 	require.NoError(t, err)
 	c.awaitRecords("config to show maintenance", func(now stored.Cluster) bool { return now.Config.Value.Pause })
 	change("b", before)
-	c.awaitRecords("the pause flag to be set only if every node can read it", func(now stored.Cluster) bool { return now.Maintenance.On() && now.Config.Value.Pause == readsPause })
+	c.awaitRecords("the pause flag to remain set", func(now stored.Cluster) bool { return now.Maintenance.On() && now.Config.Value.Pause })
 	_, err = c.Command(c.waitCtx(), "maintenance", "disable", "--wait")
 	require.NoError(t, err)
 
