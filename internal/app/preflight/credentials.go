@@ -18,7 +18,7 @@ import (
 
 // privilegeWarnings reports credentials that open more than they need to.
 func privilegeWarnings(cfg *config.Config, server pgctl.Config, hasWitness bool) (warnings []config.Problem) {
-	const procedure = `see "Restricting an existing witness" in /usr/share/doc/pghad/UPGRADING.md`
+	const procedure = `see "Restricting an existing witness" in /usr/share/doc/pghad/docs/runbooks.md`
 	r := cfg.Postgres.Replication
 	usesWitness := hasWitness || cfg.Witness.Enabled
 	if usesWitness && slices.ContainsFunc(localnode.CertificatesIn(r.SSLRootCert), certs.PredatesWitnessName) {

@@ -165,7 +165,7 @@ func (v View) keepData() Plan {
 	switch {
 	case !v.mustCloneAlongside() && !v.canAskPrimary():
 		plan.Why += "; if all members have diverged, this wait ends only if the program publishes ha.NewQuestion in Member.Rejoin, " +
-			"answers with ha.Spares, and sets View.Spared; see UPGRADING.md#go-programs"
+			"answers with ha.Spares, and sets View.Spared"
 	case !v.mustCloneAlongside():
 	case v.alongsideCloneProblem() != "":
 		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.alongsideCloneProblem()

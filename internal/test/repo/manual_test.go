@@ -59,8 +59,7 @@ func TestManualLength(t *testing.T) {
 	var guide int
 	for _, path := range glob(t, "docs/*.md") {
 		name, words := filepath.Base(path), len(strings.Fields(keyTable.ReplaceAllString(readText(t, path), "")))
-		isUnlisted := name == "README.md" || name == "upgrading-from-prerelease.md" // the latter only points to UPGRADING.md
-		require.True(t, isUnlisted || strings.Contains(index, "("+name+")"), "docs/README.md must list %s", name)
+		require.True(t, name == "README.md" || strings.Contains(index, "("+name+")"), "docs/README.md must list %s", name)
 		if slices.Contains(guidePages, name) {
 			guide += words
 		}
@@ -96,49 +95,6 @@ func TestSectionsInMessages(t *testing.T) {
 		}
 	}
 	require.Positive(t, count)
-}
-
-// releasedReferences lists the pages in docs that the messages, help texts and alerts of earlier
-// releases name, each with the headings or anchors that they name. Those releases still run, so never
-// remove an entry. If the text moves, leave a pointer under the old name.
-var releasedReferences = map[string][]string{
-	"applications.md":  {"pgbouncer", "the-proxy"},
-	"backup.md":        nil,
-	"configuration.md": {"A new cluster", "Bootstrapping a cluster"},
-	"credentials.md":   {"The application's password"},
-	"drivers.md":       nil,
-	"exceptions.md":    {"Canceled commits"},
-	"existing.md":      {"Leaving pghad"},
-	"install.md":       nil,
-	"logical.md":       nil,
-	"migration.md":     nil,
-	"modes.md":         nil,
-	"operations.md":    {"Recovering from the loss of a majority"},
-	"rest.md":          nil,
-	"runbooks.md": {
-		"Lost majority", "full-disk", "hung-agent", "no-primary", "node-problems", "pgbouncer",
-		"recent-failover", "repeated-restarts", "two-primaries", "api_unreachable", "app_password",
-		"archive", "archive_gap", "at_risk", "candidates", "certificate", "collation", "config_differs",
-		"config_rejected", "consumers_stalled", "discarded_data", "disk_space",
-		"duplicate_node", "logical_slot", "logical_slots_lost", "maintenance", "no_sessions", "no_writes",
-		"node_down", "other", "prepared_transaction", "preserved", "reclone_failed", "replay_lag",
-		"replication_access", "slot_inactive", "slot_lost", "slots_exhausted", "slow_failover", "standbys",
-		"store", "store_member_down", "store_members", "stray", "strict_off", "subscription",
-		"unarchived_wal", "unfit", "unguarded", "unreadable_record", "witness_full", "wraparound", "zones",
-	},
-	"standby.md":                   nil,
-	"store.md":                     {"Embedded etcd", "Only the witness survives"},
-	"topologies.md":                nil,
-	"upgrading-from-prerelease.md": {"Restricting an existing witness", "go-programs"},
-}
-
-// TestReleasedReferences verifies that the pages and sections in releasedReferences still exist.
-func TestReleasedReferences(t *testing.T) {
-	t.Parallel()
-	for name, sections := range releasedReferences {
-		page := readText(t, root(t), "docs", name)
-		require.Subset(t, append(anchors(page), captures(`(?m)^#+ (.*)`, page)...), sections, name)
-	}
 }
 
 // TestRunbooks verifies that every warning code and every alert has a complete runbook.

@@ -16,11 +16,13 @@ import (
 var manualPages = []string{
 	"install.md", "other-installations.md", "uninstall.md", "operations.md", "stopping.md",
 	"backup.md", "basebackup.md", "restore-details.md", "upgrade.md", "upgrade-details.md",
-	"../UPGRADING.md",
 }
 
 // manualRunbooks lists the sections of docs/runbooks.md whose commands TestManual also runs.
-var manualRunbooks = []string{"Lost majority", "If a lost host returns", "`preserved`", "`unreadable_record`"}
+var manualRunbooks = []string{
+	"Lost majority", "If a lost host returns", "`preserved`", "`unreadable_record`",
+	"Corrupt replicas after a major upgrade", "Gaps in the archive",
+}
 
 // notRun gives the reason for each command in those pages that TestManual does not run.
 var notRun = map[string]string{

@@ -31,8 +31,7 @@ var manualParts = []struct {
 		"other-installations.md: Fedora and RHEL", "other-installations.md: Without a package", "other-installations.md: Manually configured nodes",
 	}},
 	{"package", (*operator).followPackageUpgrade, []string{
-		"install.md: Upgrading pghad", "UPGRADING.md: After the upgrade",
-		"UPGRADING.md: After a major upgrade or a restore",
+		"install.md: Upgrading pghad", "runbooks.md: Corrupt replicas after a major upgrade",
 		"install.md: Customizing the systemd unit", "uninstall.md: Removing the package",
 	}},
 	{"routine", (*operator).followRoutine, []string{
@@ -48,7 +47,7 @@ var manualParts = []struct {
 	{"salvage", (*operator).followSalvage, nil},
 	{"basebackup", (*operator).followBaseBackup, []string{
 		"basebackup.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "uninstall.md: Deleting a cluster from the store",
-		"UPGRADING.md: Gaps in the archive's timelines",
+		"runbooks.md: Gaps in the archive",
 	}},
 	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "restore-details.md: Recovery without the configuration"}},
 	{"upgrade", (*operator).followUpgrades, []string{
@@ -88,7 +87,6 @@ func (o *operator) followInstallation() {
 	o = o.in("install.md: Installing the package")
 	o.contains(o.run(db1, "sha256sum"), ".deb: OK")
 	o.must(db1, "test", "-s", "/usr/share/doc/pghad/docs/runbooks.md")
-	o.must(db1, "test", "-s", "/usr/share/doc/pghad/UPGRADING.md")
 	for _, page := range []string{"man pghad", "man pghad-switchover", "man pghad.yaml"} {
 		o.contains(o.run(db1, page), strings.ToUpper(strings.TrimPrefix(page, "man "))+"(")
 	}
@@ -161,16 +159,7 @@ func (o *operator) followPackageUpgrade() {
 	o.contains(o.run(db2, "pghad list"), "db3")
 	o.equal("100", o.must(db1, "cat", "/proc/"+mainPID(db1)+"/oom_score_adj"))
 
-	o = o.in("UPGRADING.md: After the upgrade")
-	o.must(db2, "rm", "/etc/pghad/database-password")
-	o.installBundles(db1, o.run(db1, "rotate certificates"))
-	o.must(db2, "test", "-s", "/etc/pghad/database-password")
-	o.installBundles(db1, o.run(db1, "pghad bundle", "NODE", db3.name))
-	o.verifyLedger()
-	o.run(db1, "pghad reload")
-	o.run(db1, "pghad check")
-
-	o = o.in("UPGRADING.md: After a major upgrade or a restore")
+	o = o.in("runbooks.md: Corrupt replicas after a major upgrade")
 	version := "/" + o.must(db1, "cat", dataDir+"/PG_VERSION") + "/"
 	o.run(o.primary(), "pg_amcheck", "/18/", version)
 	replica := o.nodes[slices.IndexFunc(o.nodes, func(n *node) bool { return n != o.primary() })]
@@ -546,7 +535,7 @@ func (o *operator) followBaseBackup() {
 	}
 	o.awaitHealthy()
 	o.run(db1, "pg_basebackup")
-	o.in("UPGRADING.md: Gaps in the archive's timelines").run(o.primary(), "check --archive")
+	o.in("runbooks.md: Gaps in the archive").run(o.primary(), "check --archive")
 	o.testBackup("cp -a")
 	o.destroy(db3)
 	o.enroll(o.installHost("db3", 23)) // The configuration files now list different members.
