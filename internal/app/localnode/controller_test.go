@@ -75,7 +75,7 @@ func TestControllerConfig(t *testing.T) {
 	got := ControllerConfig(cfg, Address{Listen: []string{"10.0.0.1", "localhost"}, Host: "10.0.0.1"}, "/bin", slog.New(slog.DiscardHandler))
 	require.Equal(t, "10.0.0.1,localhost", got.ListenHost)
 	require.Equal(t, "/bin", got.BinDir)
-	require.Equal(t, pgctl.Archive{Command: "push %p", Resend: 7}, got.Archive)
+	require.Equal(t, pgctl.Archive{Command: "push %p", Resend: 7, Timeout: ArchiveTimeout}, got.Archive)
 	require.Equal(t, []string{"/copy", "{dir}"}, got.CloneCommand)
 	require.Equal(t, pgctl.RejoinPolicy{Attempts: 3, Within: 5 * time.Minute, Then: pgctl.RejoinHold}, got.Rejoin)
 	require.Equal(t, 24*time.Hour, got.MemberSlotsTTL)

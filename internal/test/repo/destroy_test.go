@@ -32,7 +32,7 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/replace/journal": {"RemoveAll:2 Rename:2 SetAside:1 SetAsidePrimary:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
 	"internal/app/daemon":          {"Rename:1", "a log file"},
-	"internal/app/replace":         {"DeleteUnused:1 RemoveAll:7", "the scratch directory of pg_upgrade --check; the unused copy of an online restore"},
+	"internal/app/replace":         {"DeleteUnused:1 RemoveAll:6", "the scratch directory of pg_upgrade --check; the unused copy of an online restore"},
 	"internal/app/embedded":        {"RemoveAll:5 Rename:3", "the files of the embedded etcd"},
 	"internal/app/setup":           {"RemoveAll:1 Rename:3", "pghad reset renames the directories of a stopped node, and a conversion one without tables; the scratch directory of a rehearsal; a single configuration file"},
 	"internal/app/convert":         {"RemoveAll:2", "pghad's own replication slots; the prepared configuration of pghad leave"},
