@@ -11,8 +11,9 @@
 //   - [github.com/pghad/pghad/ha] has five pieces that each work on their own (Locker,
 //     QuorumTracker, Elector, SwitchoverCoordinator and PostgresController). Instance connects them
 //     for a control loop of your own, whose roles are in ha/role, and Node is a complete loop.
-//   - [github.com/pghad/pghad/ha/record] defines a cluster's keys and records, which the pieces and
-//     failover policies take as input.
+//   - [github.com/pghad/pghad/ha/record] defines a cluster's keys, and the input of a failover policy.
+//   - [github.com/pghad/pghad/ha/api] gives an Instance or a Node fast failover and health checks, and
+//     [github.com/pghad/pghad/ha/metrics] adds Prometheus metrics.
 //   - [github.com/pghad/pghad/pg] defines the types and interfaces for a PostgreSQL server, and
 //     [github.com/pghad/pghad/pg/pgctl] implements them for a server on the local host.
 //
@@ -41,20 +42,13 @@
 //     faults.
 //   - [github.com/pghad/pghad/agent/agenttest] runs a real cluster for an application's tests.
 //
-// # Low-level packages
+// # Other packages
 //
-// The other public packages are low-level. They stay compatible too, but a program needs them only
-// for these tasks:
-//
-//   - Managing a server without Instance or Node: internal/decide/cascade, internal/decide/election, ha/quorum, internal/decide/rejoin,
-//     ha/role and internal/decide/switchover contain the decision rules. ha/leadership, internal/localstate,
-//     ha/syncrep and internal/timing implement the types that package ha exports.
-//   - Sending operator commands, such as a switchover request: ha/admin.
-//   - Adding the REST API or Prometheus metrics to a Node: ha/api and ha/metrics.
-//   - Tracking the quorum of servers that another tool manages: ha/quorum, ha/syncrep and
-//     pg/pgremote.
-//   - Upgrading and replacing data directories: internal/postgres/major and internal/postgres/former.
-//   - Implementing a store: internal/object builds one on a single versioned object, and dcs/dcstest is
-//     the conformance suite.
-//   - Simulating a program that only uses locks, or PostgreSQL alone: dcs/sim and pg/pgtest.
+//   - [github.com/pghad/pghad/ha/admin] sends operator commands, such as a switchover request.
+//   - [github.com/pghad/pghad/ha/quorum] defines the replication modes and the recorded quorum.
+//   - [github.com/pghad/pghad/ha/syncrep] and [github.com/pghad/pghad/pg/pgremote] track the quorum of
+//     servers that another tool manages.
+//   - [github.com/pghad/pghad/dcs/dcstest] and [github.com/pghad/pghad/pg/pgtest] are the conformance
+//     suites for a store and a controller of your own.
+//   - [github.com/pghad/pghad/dcs/sim] simulates a program that only uses locks.
 package pghad

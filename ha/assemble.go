@@ -80,24 +80,27 @@ func newNode(cfg NodeConfig) (*Node, error) {
 		return nil, err
 	}
 	coordinator, err := NewSwitchoverCoordinator(SwitchoverConfig{
-		Store:           cfg.Store,
-		Keys:            keys,
-		Postgres:        cfg.Postgres,
-		Memory:          memory,
-		Name:            cfg.Name,
-		DrainingClients: cfg.DrainingClients,
-		Timing:          cfg.Timing,
-		Clock:           cfg.Clock,
-		Wall:            cfg.Wall,
-		Rand:            cfg.Rand,
-		Logger:          cfg.Logger,
-		Events:          cfg.Events,
-		Effects:         cfg.Effects,
+		Store:    cfg.Store,
+		Keys:     keys,
+		Postgres: cfg.Postgres,
+		Memory:   memory,
+		Name:     cfg.Name,
+		Timing:   cfg.Timing,
+		Clock:    cfg.Clock,
+		Wall:     cfg.Wall,
+		Rand:     cfg.Rand,
+		Logger:   cfg.Logger,
+		Events:   cfg.Events,
+		Effects:  cfg.Effects,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return assemble(cfg, elector, coordinator)
+	n, err := assemble(cfg, elector, coordinator)
+	if err != nil {
+		return nil, err
+	}
+	return n, n.attachAPI()
 }
 
 // withDefaults validates the optional fields and the address, and returns cfg with its defaults.
@@ -119,7 +122,7 @@ func (cfg NodeConfig) withDefaults(keys record.Keys) (NodeConfig, error) {
 	case cfg.Reader.Keys() != keys:
 		return cfg, fmt.Errorf("the Reader uses the key prefix %s, but the node uses %s", cfg.Reader.Keys().Prefix(), keys.Prefix())
 	}
-	return cfg, errors.Join(cfg.Tags.Check(cfg.Name), checkZone(cfg.Zone))
+	return cfg, errors.Join(cfg.Tags.Check(cfg.Name), checkZone(cfg.Zone), checkSlots(cfg.Slots))
 }
 
 // assemble builds a node around its pieces. The node shares the elector's Locker, Memory and Keys.
@@ -196,7 +199,7 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 	n.consumers = &consumerManager{env: e}
 	slots := &slotManager{env: e, consumers: n.consumers}
 	source := &sourceCluster{env: e}
-	prober, _ := cfg.Peers.(peer.Prober)
+	prober, _ := cfg.API.(peer.Prober)
 	n.access = &reach.Access{Keeper: e.serverWith(pg.FeatureAccess), Timing: cfg.Timing, Clock: cfg.Clock, Logger: cfg.Logger}
 	n.peers = &reach.Peers{
 		Prober: prober,

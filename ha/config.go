@@ -21,7 +21,7 @@ import (
 
 // NodeConfig configures a [Node]. Cluster, Name, Store, Postgres, Disk, Host and Port are required.
 // Typically Store comes from dcs/etcd or one of its sibling packages, Postgres from pg/pgctl, Disk
-// from FileDisk, and Peers from ha/api. The node is a witness if Postgres has pg.FeatureWitness, as
+// from FileDisk, and API from ha/api. The node is a witness if Postgres has pg.FeatureWitness, as
 // pgctl.Witness does.
 type NodeConfig struct {
 	Namespace string // default "service"
@@ -31,13 +31,11 @@ type NodeConfig struct {
 	Store    dcs.Store
 	Postgres PostgresController
 	Disk     Disk // stores the node's durable state outside the data directory
-	// Peers sends requests directly to other nodes; see ha/api.Client. If it is nil, the primary
-	// accepts writes only as long as it can renew its lease in the store.
-	Peers Peers
+	// API enables fast failover, writes during a store outage, and health checks; see [API].
+	API API
 
-	Host   string // the address at which other nodes and clients reach the server
-	Port   int
-	APIURL string // published in members/<host>; may be empty
+	Host string // the address at which other nodes and clients reach the server
+	Port int
 	// Place identifies the host and directory of Disk, for example "db1:/var/lib/pghad". It is
 	// published, and distinguishes two agents with the same name that have no saved state yet.
 	Place string
@@ -76,11 +74,6 @@ type NodeConfig struct {
 	// is true during the wait, which is limited to Timing.ElectionTimeout. Zero selects 3 s, and a
 	// negative value disables the drain.
 	DrainTimeout time.Duration
-	// DrainingClients lets a drain end as soon as the clients have finished; see the method of
-	// api.Handler with that name. It reports whether a client has yet to confirm the notice, which is
-	// awaited for up to a second, and whether there are clients that follow the notice without
-	// confirming it, which get at least 400 ms. If it is nil, such clients are assumed. It must not block.
-	DrainingClients func() (busy, unconfirmed bool)
 	// AfterDrain, if set, is called when a leader exits, between the drain and the shutdown of its
 	// server. The term is still active, and the context is canceled when it ends. The function must
 	// limit its own duration, because the node keeps its locks meanwhile.
@@ -94,14 +87,13 @@ type NodeConfig struct {
 	NoFailover bool
 	NoSync     bool // commits never wait for this node
 	Tags       record.Tags
-	Zone       string // see Settings.Zone
-	Version    string // the program's version, published in members/<host>
+	Zone       string    // see Settings.Zone
+	Slots      []pg.Slot // permanent replication slots; see Settings.Slots
+	Version    string    // the program's version, published in members/<host>
 	// Warnings optionally returns additional warnings to publish in the node's record, such as a
-	// certificate that is about to expire. Each warning is one sentence. The function is called
-	// often and must not block.
-	Warnings func() []string
-	// CodedWarnings is like Warnings, for warnings that have a code.
-	CodedWarnings func() []pg.Warning
+	// certificate that is about to expire. Each warning is one sentence, and may have a code. The
+	// function is called often and must not block.
+	Warnings func() []pg.Warning
 	// Warmth optionally returns the value of stored.Member.Warm. It is called often and must not block.
 	Warmth func() *int
 	// Policy can veto actions that the node would take automatically.
@@ -202,6 +194,7 @@ func (cfg NodeConfig) settings() Settings {
 		NoSync:              cfg.NoSync,
 		Tags:                cfg.Tags,
 		Zone:                cfg.Zone,
+		Slots:               cfg.Slots,
 		Exit:                cfg.Exit,
 		DrainTimeout:        cfg.DrainTimeout,
 	}
@@ -309,72 +302,6 @@ type Policy struct {
 type RebuildPlan struct {
 	Action string // rewind or clone
 	Why    string
-}
-
-// Events contains optional callbacks. They run on the node's own goroutine, so they must return
-// promptly and must not call methods of the Node.
-type Events struct {
-	Plan      func(PlanInfo)      // the node's plan or its reason for waiting changed
-	Election  func(ElectionInfo)  // this node performed a step of an election
-	Office    func(OfficeInfo)    // this node became the leader or stepped down
-	Promotion func(PromotionInfo) // this node's server was promoted
-	Gate      func(GateInfo)      // the server started to accept client connections
-	Rejoin    func(RejoinInfo)    // the node followed, rewound or cloned
-	Quorum    func(QuorumInfo)    // the recorded quorum changed
-	// Status is called after every observation, even if nothing changed.
-	Status func(NodeStatus)
-	// Config is called when the cluster-wide configuration record changes.
-	Config func(ConfigInfo)
-	// Switchover is called when this node advances a switchover to its next phase.
-	Switchover func(SwitchoverInfo)
-}
-
-// PlanInfo describes what the node is doing and why.
-type PlanInfo struct {
-	Action string
-	Why    string
-}
-
-// OfficeInfo reports that this node's leadership started or ended.
-type OfficeInfo struct {
-	Term   uint64
-	Begins bool
-	Cause  error // why the leadership ended
-}
-
-// PromotionInfo describes a promotion.
-type PromotionInfo struct {
-	Term     uint64
-	Timeline pg.Timeline
-	SwitchAt pg.LSN
-	Took     time.Duration
-}
-
-// GateInfo reports that the server accepts client connections. Barrier is the WAL position that the
-// quorum members had to flush first.
-type GateInfo struct {
-	Term    uint64
-	Barrier pg.LSN
-	// Outage is the time for which this node observed no primary that accepts connections. A failed
-	// primary counts as available until its leader lock is gone. It is zero if no outage was
-	// observed.
-	Outage time.Duration
-}
-
-// RejoinInfo describes how the node rejoins the cluster as a replica.
-type RejoinInfo struct {
-	Term   uint64
-	Action string // follow, rewind, clone, or beside (clone and keep the old data)
-	From   string
-	Floor  pg.Position
-	Err    error
-}
-
-// QuorumInfo describes the recorded quorum after a change.
-type QuorumInfo struct {
-	Version  uint64
-	Recorded quorum.Config
-	Why      string
 }
 
 // Errors that a Node reports. Test for them with [errors.Is].

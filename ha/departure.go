@@ -43,7 +43,7 @@ func (n *Node) departureRequest() (Peer, PromiseRequest, bool) {
 	records := n.status.Records
 	// The cluster counts on neither a stray nor a duplicate, whose name belongs to another node.
 	isOutsider := n.observed.stray || n.duplicate.who != ""
-	if n.cfg.Peers == nil || records == nil || isOutsider {
+	if n.cfg.API == nil || records == nil || isOutsider {
 		return Peer{}, PromiseRequest{}, false
 	}
 	primary := records.Quorum.Value.Primary
@@ -68,7 +68,7 @@ func (n *Node) departureRequest() (Peer, PromiseRequest, bool) {
 func (n *Node) mustWait(ctx context.Context, primary Peer, request PromiseRequest) bool {
 	ctx, cancel := n.request(ctx, "announcing the exit to the primary")
 	defer cancel()
-	response, err := n.cfg.Peers.AskPromise(ctx, primary, request)
+	response, err := n.cfg.API.AskPromise(ctx, primary, request)
 	if err != nil {
 		n.cfg.Logger.InfoContext(ctx, "could not announce the exit to the primary", "primary", primary.Name, "error", err)
 		return false

@@ -20,7 +20,7 @@ func TestOutsiderAnnouncesNoDeparture(t *testing.T) {
 	records.Members[0].Value.APIURL = "https://a"
 	records.Quorum.Value.Primary = testMember("a")
 	announces := func(stray bool, duplicateOf string) bool {
-		n := &Node{env: &env{cfg: NodeConfig{Name: "b", Peers: struct{ Peers }{}}}, duplicate: &duplicateDetector{who: duplicateOf}}
+		n := &Node{env: &env{cfg: NodeConfig{Name: "b", API: struct{ API }{}}}, duplicate: &duplicateDetector{who: duplicateOf}}
 		n.status.Records = &records
 		n.observed.stray = stray
 		_, _, known := n.departureRequest()

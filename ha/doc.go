@@ -3,15 +3,16 @@
 //
 // # The five pieces
 //
-// Each piece can be used by itself, and has an example:
+// Each piece can be used by itself:
 //
 //   - [Locker] holds named locks in a distributed configuration store, with leases and fencing
-//     tokens.
+//     tokens. Package [github.com/pghad/pghad/dcs/lock] has its methods.
 //   - [QuorumTracker] keeps the primary's synchronous_standby_names consistent with the quorum that
 //     is recorded in the store.
 //   - [Elector] chooses a new leader by comparing the WAL positions of the recorded nodes.
 //   - [SwitchoverCoordinator] moves the primary to another node without data loss.
-//   - [PostgresController] starts, stops, promotes, rewinds and clones the local server.
+//   - [PostgresController] starts, stops, promotes, rewinds and clones the local server. Package
+//     [github.com/pghad/pghad/pg] has its methods, as Controller.
 //
 // The store ([dcs.Store]), the server and the node's durable state ([Disk]) are interfaces. The
 // pieces find a cluster's records through [record.Keys]; see [record.NewKeys].
@@ -52,7 +53,7 @@
 // # Node
 //
 // [Node] combines the pieces in a reconcile loop. Each step observes the local server and the
-// store, decides what the node should do ([role.Decide]), and performs one action. The decisions
+// store, decides what the node should do, and performs one action. The decisions
 // are made by packages that do no I/O and return plans, which carry the arguments for their
 // executors. The records are read again before any action that cannot be undone.
 //
@@ -61,9 +62,10 @@
 // commands, and package [github.com/pghad/pghad/ha/api] the REST API. [Architecture] traces a
 // failover through the code.
 //
-// Serve [Node.Promise] to the other nodes, and set NodeConfig.Peers to reach theirs. Otherwise
-// there is no fast failover, and the primary stops when the store is unavailable for longer than a
-// lease.
+// # API
+//
+// Give an Instance or a Node an [API] from package ha/api. Otherwise there is no fast failover, and
+// the primary stops when the store is unavailable for longer than a lease.
 //
 // # Requirements
 //

@@ -67,7 +67,7 @@ func (n *Node) serverResponds(ctx context.Context) bool {
 // drainConfig returns the configuration for draining the local server.
 func (n *Node) drainConfig() drain.Config {
 	return drain.Config{
-		Postgres: n.cfg.Postgres, Timeout: n.settings.DrainTimeout, Clients: n.cfg.DrainingClients,
+		Postgres: n.cfg.Postgres, Timeout: n.settings.DrainTimeout, Clients: n.leader.coordinator.drainingClients,
 		Timing: n.cfg.Timing, Clock: n.cfg.Clock, Logger: n.cfg.Logger,
 	}
 }

@@ -26,8 +26,7 @@ var (
 	ErrRebuildNeeded = errors.New("the data must be rewound or re-cloned")
 )
 
-// InstanceConfig lists the five pieces of an [Instance], and its address. Only the
-// boolean fields are optional.
+// InstanceConfig lists the five pieces of an [Instance], and its address. Those are required.
 //
 // The pieces must be configured for the same store, keys, server, Memory, name and timing, and must
 // not be used by anything else. The Instance takes those values from the Elector, together with
@@ -40,6 +39,12 @@ type InstanceConfig struct {
 	SingleNode bool
 	// TrustedNetwork allows a store without a login or TLS; see [NodeConfig].
 	TrustedNetwork bool
+	// API enables fast failover, writes during a store outage, and health checks; see [API].
+	API API
+	// Slots lists permanent replication slots; see Settings.Slots.
+	Slots []pg.Slot
+	// Events receives the events of the Instance and of all its pieces.
+	Events Events
 
 	Postgres    PostgresController
 	Locker      *Locker
@@ -69,10 +74,8 @@ type InstanceConfig struct {
 // default), the Instance lets its locks expire, and stops its server if that is the primary. A long
 // operation of the Instance or of a piece, such as a clone, does not count toward that limit.
 //
-// Unlike a Node, an Instance does not communicate directly with other nodes. A failover therefore
-// waits for the leader lock to expire, and the primary stops if the store is unavailable for as
-// long. An Instance also has no restart or re-clone commands and no cluster-wide configuration, and
-// cannot be a witness or part of a standby cluster.
+// Unlike a Node, an Instance takes its settings only from its pieces, and cannot be a witness or part
+// of a standby cluster.
 //
 // Only [Instance.Status] is safe for concurrent use.
 type Instance struct {
@@ -83,7 +86,6 @@ type Instance struct {
 	background context.Context                      // canceled by stop
 	step       *instanceStep                        // from Observe until Wait
 	serve      func(context.Context, Primary) error // set during Lead
-	changes    quorumChanges
 	neglect    neglect
 	foreign    error // wraps ErrForeignData once the data is known to belong to another cluster
 	closed     bool
@@ -111,9 +113,13 @@ func NewInstance(cfg InstanceConfig) (*Instance, error) {
 	node.follower.postponeCopy = i.postponeRebuild
 	node.follower.preservedRemedy = "stop the agent, move its data directory and its state away, and start it again"
 	i.connectTracker()
+	node.subscribe(cfg.Events)
 	cfg.Elector.connected = true
 	cfg.Tracker.connected = true
 	cfg.Coordinator.connected = true
+	if err := node.attachAPI(); err != nil {
+		return nil, fmt.Errorf("instance: %w", err)
+	}
 	return i, nil
 }
 
@@ -123,12 +129,16 @@ func (cfg InstanceConfig) newNode() (*Node, error) {
 	}
 	shared := cfg.Elector.cfg
 	timing := shared.Timing
-	timing.Silence = -1 // Fast failover needs heartbeats between the nodes.
+	if cfg.API == nil {
+		timing.Silence = -1 // Fast failover needs heartbeats between the nodes.
+	}
 	nodeConfig, err := NodeConfig{
 		Cluster:    path.Base(shared.Keys.Prefix()),
 		Name:       shared.Name,
 		Store:      shared.Store,
 		Postgres:   cfg.Postgres,
+		API:        cfg.API,
+		Slots:      cfg.Slots,
 		Host:       cfg.Host,
 		Port:       cfg.Port,
 		Place:      net.JoinHostPort(cfg.Host, strconv.Itoa(cfg.Port)),
@@ -185,7 +195,7 @@ func (cfg InstanceConfig) checkPieces() error {
 // enforces between the lease and the other timeouts would not hold otherwise.
 func (cfg InstanceConfig) checkTiming() error {
 	want := cfg.Elector.cfg.Timing
-	want.Silence = 0 // An Instance has no fast failover.
+	want.Silence = 0 // Only the Instance uses it.
 
 	lease := leasing.LockerOf(cfg.Locker).Timing()
 	locker := want
@@ -226,8 +236,8 @@ func compareTiming(name string, timing, ofElector Timing) error {
 // lists. [Instance.Status] has the details.
 //
 // Observe itself does whatever is not a matter of policy, and then returns role.Wait. For example,
-// it stops a primary that has no write lease, resumes the term of a previous process, and starts a
-// standby for reads while the store is unavailable.
+// it stops a primary that has no write lease, resumes the term of a previous process, starts a
+// standby for reads while the store is unavailable, and restarts the server at an operator's request.
 func (i *Instance) Observe(ctx context.Context) (role.Action, error) {
 	if err := i.checkUsable("Observe"); err != nil {
 		return role.Wait, err
@@ -248,16 +258,18 @@ func (i *Instance) Observe(ctx context.Context) (role.Action, error) {
 	}
 	urgent, outdated := n.prepareAction(ctx, plan, v)
 	i.step = &instanceStep{plan: plan, seen: v, urgent: urgent, due: role.Wait}
-	switch {
-	case outdated:
+	if outdated {
 		return role.Wait, i.endAction(ctx, 0, nil)
-	case isCallersRole(plan.Action):
-		i.step.due = plan.Action
-		i.announce(ctx)
-		return plan.Action, nil
-	default:
+	}
+	if done, err := n.intervene(ctx, plan, v); done {
+		return role.Wait, i.endAction(ctx, 0, err)
+	}
+	if !isCallersRole(plan.Action) {
 		return role.Wait, i.perform(ctx)
 	}
+	i.step.due = plan.Action
+	i.announce(ctx)
+	return plan.Action, nil
 }
 
 func isCallersRole(action role.Action) bool {
@@ -363,6 +375,7 @@ func (i *Instance) Close(ctx context.Context) error {
 	i.closed = true
 	n := i.node
 	ctx = context.WithoutCancel(ctx)
+	defer n.closeRequests()
 	observed := i.stop != nil
 	if observed {
 		defer i.stop()

@@ -3,12 +3,13 @@ package ha
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
-	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/internal/writelease"
 	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
@@ -28,8 +29,8 @@ type Primary struct {
 //
 // While the server is a healthy primary and the store is available, Lead calls serve, which must
 // run one step of the Instance's [SwitchoverCoordinator] and one of its [QuorumTracker]. The
-// context of serve is canceled when the term ends, and Lead returns the error of serve. Lead also
-// ends the term after a switchover, so serve need not act on the outcomes.
+// context of serve is canceled when the term ends, and Lead returns the error of serve or of a piece.
+// Lead also ends the term after a switchover, so serve need not act on the outcomes.
 //
 // If serve leaves out a piece for Timing.TTL, Lead returns [ErrOutOfOrder] after doing its own
 // work. If the program leaves out Lead for as long, the node steps down.
@@ -48,16 +49,36 @@ func (i *Instance) Lead(ctx context.Context, serve func(context.Context, Primary
 }
 
 // StepDown ends this node's term, for example because a health check of your own has failed. Call
-// it in place of [Instance.Lead]. It stops the server immediately, and then releases the leader
-// lock. If the other nodes can elect a leader by themselves, this node stays out of that election.
-// In maintenance mode, StepDown does nothing and returns admin.ErrRefused.
+// it in place of [Instance.Lead]. It stops the server immediately, releases the leader lock, and
+// stays out of the election.
+//
+// StepDown returns admin.ErrRefused if the other nodes could not elect a leader by themselves, or if
+// the cluster is in maintenance mode. It has then done nothing, so call Lead instead.
 //
 // Use a switchover for a planned change of the primary; see ha/admin.
 func (i *Instance) StepDown(ctx context.Context, reason string) error {
 	if err := i.beginAction("StepDown", role.Lead); err != nil {
 		return err
 	}
+	if refusal := i.stepDownRefusal(); refusal != "" {
+		i.step.due = role.Lead
+		return fmt.Errorf("%w: the leader does not step down, because %s: %s", admin.ErrRefused, refusal, reason)
+	}
 	return i.endAction(ctx, 0, i.resign(ctx, reason))
+}
+
+// stepDownRefusal returns why a step-down would leave the cluster without a primary, or "".
+func (i *Instance) stepDownRefusal() string {
+	v := i.step.seen
+	switch {
+	case i.node.memory.State().Maintenance:
+		return "the cluster is in maintenance mode"
+	case v.storeErr != nil:
+		return "the store is unavailable"
+	case !clusterstate.CanElectWithoutPrimary(v.records):
+		return "no other node could be elected"
+	}
+	return ""
 }
 
 func (i *Instance) resign(ctx context.Context, reason string) error {
@@ -78,12 +99,6 @@ func errInsideLead(method string) error {
 	return fmt.Errorf("%w: %s must not be called from the function that Lead calls", ErrOutOfOrder, method)
 }
 
-// quorumChanges is what an Instance knows about the steps of its caller's tracker.
-type quorumChanges struct {
-	recorded quorum.Config // as last read or written
-	lastStep time.Time
-}
-
 // connectTracker lets the node follow the steps of the tracker, which the caller runs.
 func (i *Instance) connectTracker() {
 	l := i.node.leader
@@ -94,70 +109,67 @@ func (i *Instance) connectTracker() {
 	callersOnStep := cfg.OnStep
 	cfg.OnStep = func(info QuorumStepInfo) {
 		l.noteQuorumStep(info)
-		i.noteQuorumStep(info)
 		if callersOnStep != nil {
 			callersOnStep(info)
 		}
 	}
 }
 
-func (i *Instance) noteQuorumStep(info QuorumStepInfo) {
-	if !info.Done || info.Err != nil {
-		return
-	}
-	i.changes.lastStep = i.node.cfg.Clock.Now()
-	if info.Step.Kind == quorum.WriteRecord {
-		i.changes.recorded = info.Step.Record
-	}
-}
-
-// runPieces implements leader.runPieces with the caller's function. The step is done early only if
-// the term is being handed over.
+// runPieces implements leader.runPieces with the caller's function. It applies the results of the
+// pieces as a Node does, whatever the function has done with them.
 func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, pause time.Duration, err error) {
 	l := i.node.leader
 	term := l.activeTerm
 	i.tracker.cfg.Self = l.self() // A re-clone since the last term has changed the incarnation.
 	term.tracker = i.tracker
+	term.trackerIdle = false // A tracker that has not run may have work to do.
 	l.prepareTracker(ctx, v)
-	i.changes.recorded = v.recorded()
+	switchoverDue := !l.noSwitchoverDue(v.records)
 
-	err = i.callServe(ctx, v)
-	// Until this call, the write lease and any switchover must allow for each record that was
-	// proposed.
-	if i.tracker.Settled() {
-		term.writeLease.Settle(i.changes.recorded)
+	changing, cancel := term.writeLease.QuorumChangeContext(ctx)
+	defer cancel()
+	err = i.callServe(ctx, changing, v)
+	if errors.Is(err, writelease.ErrWaived) {
+		err = nil // The tracker continues once afterTrackerStep has revoked the waiver.
 	}
-	if l.coordinator.Pledged(term.Office) {
-		return true, 0, err // The next step resolves the handover.
+	i.noteOmissions(switchoverDue, err)
+
+	pause = l.cfg.Timing.Observe
+	// The tracker comes first, because the result of a switchover can end the term.
+	if step := i.tracker.last; step != nil {
+		busy, failure := l.afterTrackerStep(changing, *step)
+		err = cmp.Or(err, failure)
+		if busy {
+			pause = shortPause
+		}
 	}
-	quorumIsChanging := l.cfg.Clock.Since(i.changes.lastStep) < l.cfg.Timing.Observe || term.widening.waits
-	if quorumIsChanging || l.switchoverPending(v.records) {
-		return false, shortPause, err
+	if step := l.coordinator.last; step != nil && switchoverDue {
+		done, soon, failure := l.afterSwitchoverStep(ctx, *step)
+		return done, min(pause, soon), cmp.Or(err, failure)
 	}
-	return false, l.cfg.Timing.Observe, err
+	return false, pause, err
 }
 
-func (i *Instance) callServe(ctx context.Context, v observation) error {
+// callServe calls the caller's function. The quorum may be changed until the context changing is done.
+func (i *Instance) callServe(ctx, changing context.Context, v observation) error {
 	l := i.node.leader
-	lease := l.activeTerm.writeLease
-	changing, cancel := lease.QuorumChangeContext(ctx)
-	defer cancel()
 	scope, end := context.WithCancelCause(changing)
 	defer end(fmt.Errorf("%w: Primary.Lock was used after Lead had returned", ErrOutOfOrder))
-
-	trackerSteps := i.tracker.steps
-	coordinatorSteps := l.coordinator.steps
-	err := i.serve(ctx, Primary{
+	i.tracker.last = nil
+	l.coordinator.last = nil
+	return i.serve(ctx, Primary{
 		Switchover: l.switchoverSeen(v.records, v.server),
 		Quorum:     l.quorumSeen(v.records),
-		Lock:       scopedLock{LeaderLock: lease.LeaderLock(), scope: scope},
+		Lock:       scopedLock{LeaderLock: l.activeTerm.writeLease.LeaderLock(), scope: scope},
 	})
-	// An error or a switchover is a reason to leave out the tracker.
-	excused := err != nil || l.switchoverPending(v.records)
-	now := l.cfg.Clock.Now()
-	i.neglect.tracker.note(i.tracker.steps == trackerSteps && !excused, now)
-	i.neglect.coordinator.note(l.coordinator.steps == coordinatorSteps && err == nil, now)
-	return err
+}
+
+// noteOmissions records which pieces the caller's function has left out. An error is a reason to leave
+// out either, and a switchover is a reason to leave out the tracker.
+func (i *Instance) noteOmissions(switchoverDue bool, err error) {
+	now := i.node.cfg.Clock.Now()
+	i.neglect.tracker.note(i.tracker.last == nil && err == nil && !switchoverDue, now)
+	i.neglect.coordinator.note(i.node.leader.coordinator.last == nil && err == nil, now)
 }
 
 // scopedLock is a LeaderLock that is valid only until its scope is canceled.
@@ -172,4 +184,15 @@ func (s scopedLock) Check() error {
 		return err
 	}
 	return s.LeaderLock.Check()
+}
+
+// bound returns a context that is also canceled with the scope. A request of the tracker that hangs
+// must not keep the loop from saving the write lease.
+func (s scopedLock) bound(ctx context.Context) (_ context.Context, release func()) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(s.scope, func() { cancel(context.Cause(s.scope)) })
+	return ctx, func() {
+		stop()
+		cancel(nil)
+	}
 }

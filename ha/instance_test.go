@@ -99,7 +99,7 @@ type instances struct {
 }
 
 // withInstances runs a test on three nodes that have not created a cluster yet.
-func withInstances(t *testing.T, test func(t *testing.T, c *instances)) {
+func withInstances(t *testing.T, test func(t *testing.T, c *instances), edits ...func(*ha.InstanceConfig)) {
 	t.Helper()
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -110,6 +110,9 @@ func withInstances(t *testing.T, test func(t *testing.T, c *instances)) {
 			store := &faultyStore{Store: host.Store, quorumKey: f.Keys.Quorum()}
 			host.Store = store
 			cfg := piecesOf(f, host)
+			for _, edit := range edits {
+				edit(&cfg)
+			}
 			return &looper{Instance: must(ha.NewInstance(cfg)), cfg: cfg, host: host, store: store}
 		}
 		c := &instances{Fixture: f, t: t, a: newLooper("a"), b: newLooper("b"), c: newLooper("c")}
@@ -392,7 +395,7 @@ func TestSwitchoverWaitsForASettledQuorum(t *testing.T) {
 		lead := func(ctx context.Context) error { return c.a.Lead(ctx, trackerFirst) }
 		for range 20 {
 			c.observe(c.a, role.Lead)
-			check(c.call(lead))
+			require.ErrorIs(t, c.call(lead), dcs.ErrAmbiguous, "Lead must report the error that the function has dropped")
 			c.Advance(250 * time.Millisecond)
 		}
 		require.False(t, c.a.cfg.Tracker.Settled())

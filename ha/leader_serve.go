@@ -171,13 +171,21 @@ func (l *leader) track(ctx context.Context, seen QuorumSeen) (busy bool, err err
 	ctx, cancel := term.writeLease.QuorumChangeContext(ctx)
 	defer cancel()
 	report, err := term.tracker.Step(ctx, term.writeLease.LeaderLock(), seen)
+	return l.afterTrackerStep(ctx, trackerStep{seen, report, err})
+}
+
+// afterTrackerStep applies the result of a tracker's step to the term, and returns the results of track.
+func (l *leader) afterTrackerStep(ctx context.Context, step trackerStep) (busy bool, err error) {
+	term := l.activeTerm
+	report := step.report
+	err = step.err
 	if errors.Is(err, writelease.ErrWaived) {
 		return true, term.heartbeat.Reclaim(ctx)
 	}
 	if term.tracker.Settled() {
 		term.writeLease.Settle(report.Recorded.Config)
 	}
-	if report.Recorded.Version != seen.Record.Version && l.cfg.Events.Quorum != nil {
+	if report.Recorded.Version != step.seen.Record.Version && l.cfg.Events.Quorum != nil {
 		l.cfg.Events.Quorum(QuorumInfo{Version: report.Recorded.Version, Recorded: report.Recorded.Config, Why: report.Step.Why})
 	}
 	if err != nil {
@@ -300,19 +308,35 @@ func (l *leader) switchoverPending(records Records) bool {
 // switchOver runs one step of the coordinator if a switchover has been requested. It reports
 // whether the reconcile step is complete, and returns the pause before the next observation.
 func (l *leader) switchOver(ctx context.Context, seen SwitchoverSeen) (done bool, pause time.Duration, err error) {
-	if seen.Records.Switchover.Value.ID != l.exitSwitchover || !seen.Records.SwitchoverState.Value.Open() {
-		l.exitSwitchover = ""
-	}
-	if l.coordinator.Idle(seen.Records) {
-		l.activeTerm.leaving = false
-		l.activeTerm.checkpointing = false
+	if l.noSwitchoverDue(seen.Records) {
 		return false, l.cfg.Timing.Observe, nil
 	}
 	out, err := l.coordinator.Step(ctx, seen)
+	return l.afterSwitchoverStep(ctx, switchoverStep{out, err})
+}
+
+// noSwitchoverDue reports whether the coordinator has nothing to do. It also forgets a switchover that
+// has ended.
+func (l *leader) noSwitchoverDue(records Records) bool {
+	if records.Switchover.Value.ID != l.exitSwitchover || !records.SwitchoverState.Value.Open() {
+		l.exitSwitchover = ""
+	}
+	if !l.coordinator.Idle(records) {
+		return false
+	}
+	l.activeTerm.leaving = false
+	l.activeTerm.checkpointing = false
+	return true
+}
+
+// afterSwitchoverStep applies the result of a coordinator's step to the term, and returns the results
+// of switchOver.
+func (l *leader) afterSwitchoverStep(ctx context.Context, step switchoverStep) (done bool, pause time.Duration, err error) {
+	out := step.outcome
 	l.activeTerm.leaving = out.Leaving
 	l.activeTerm.checkpointing = out.Plan.Action == switchover.Checkpoint
-	if err != nil {
-		return true, shortPause, err
+	if step.err != nil {
+		return true, shortPause, step.err
 	}
 	if out.HandedOver {
 		l.handedOver(ctx)

@@ -3,7 +3,6 @@ package ha
 import (
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/internal/localstate"
-	"github.com/pghad/pghad/internal/peer"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
@@ -48,20 +47,6 @@ func FileDisk(dir string) (Disk, error) { return localstate.FileDisk(dir) }
 // OpenMemory loads the node's state from disk.
 func OpenMemory(disk Disk) (*Memory, error) { return localstate.OpenMemory(disk) }
 
-// Types for the requests between nodes, which bypass the store. Package ha/api sends and serves
-// them over HTTP, so only a transport of your own needs these types.
-type (
-	// Peers sends requests to other nodes, with the method AskPromise(ctx, Peer, PromiseRequest) (Promise, error).
-	// The transport passes each request to [Node.Promise] on the other node.
-	Peers = peer.Peers
-	// Peer has the Name and the APIURL of a node.
-	Peer = peer.Peer
-	// PromiseRequest asks a quorum member not to vote for an interval. It can be encoded as JSON.
-	PromiseRequest = peer.PromiseRequest
-	// Promise is the member's response. It can be encoded as JSON.
-	Promise = peer.Promise
-)
-
 // ErrHeld indicates that another lease holds the lock.
 var ErrHeld = lock.ErrHeld
 
@@ -77,9 +62,18 @@ var ErrClosed = lock.ErrClosed
 type PostgresController = pg.Controller
 
 // Timing contains the intervals and timeouts of a node. All nodes of a cluster should use the same
-// values. A zero field selects the default, and the Defaults method fills those in. The fields are
-// TTL, RenewEvery, Margin, Observe, Request, RemovalDelay, ElectionTimeout, Silence and MaxDrift;
-// see [timing.Timing].
+// values. A zero field selects the default. The method Defaults fills those in, and Validate checks
+// that the values fit together. MaxDrift is a fraction, and the other fields are durations:
+//
+//	TTL              the lifetime of a lock that is not renewed
+//	RenewEvery       the interval between renewals
+//	Margin           the time before the expiry at which a primary is stopped
+//	Observe          the longest interval between two observations
+//	Request          the timeout of a request to the store or the server
+//	RemovalDelay     how long a member may be down before it leaves the quorum
+//	ElectionTimeout  how long an election waits for votes
+//	Silence          how long a primary may be silent before a fast failover; negative disables it
+//	MaxDrift         the largest relative difference between the rates of two clocks
 type Timing = timing.Timing
 
 // Default values that Timing.Defaults applies.

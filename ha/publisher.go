@@ -199,7 +199,7 @@ func (n *Node) publishView(v observation) publish.View {
 	following := n.server.following
 	maintenance := n.leader.inMaintenance(v.server)
 	own := stored.Member{
-		APIURL:          n.cfg.APIURL,
+		APIURL:          n.apiURL(),
 		Format:          stored.Format,
 		Version:         n.cfg.Version,
 		Place:           n.cfg.Place,

@@ -127,8 +127,8 @@ type QuorumTracker struct {
 	// holdWidening, if not nil, can delay relaxing the current synchronous setting (inForce) to
 	// match the quorum record (rec). It returns the reason for the delay, or "" to proceed.
 	holdWidening func(rec stored.Quorum, inForce pg.SyncSetting) string
-	connected    bool   // an Instance uses the tracker
-	steps        uint64 // the number of calls of Step
+	connected    bool         // an Instance uses the tracker
+	last         *trackerStep // the result of the last Step, for the Instance
 
 	guard     dcs.Guard // identifies the term that progress belongs to
 	unsettled bool      // a write of the record may still be applied
@@ -236,7 +236,24 @@ func (t *QuorumTracker) Observe(ctx context.Context) (QuorumSeen, error) {
 // [ErrNotRecordedPrimary], nothing was changed. Store errors are wrapped; after dcs.ErrConflict,
 // reread the record.
 func (t *QuorumTracker) Step(ctx context.Context, lock LeaderLock, seen QuorumSeen) (QuorumReport, error) {
-	t.steps++
+	if scoped, ok := lock.(scopedLock); ok {
+		var release func()
+		ctx, release = scoped.bound(ctx)
+		defer release()
+	}
+	report, err := t.step(ctx, lock, seen)
+	t.last = &trackerStep{seen, report, err}
+	return report, err
+}
+
+// trackerStep is the input and the result of a call of Step.
+type trackerStep struct {
+	seen   QuorumSeen
+	report QuorumReport
+	err    error
+}
+
+func (t *QuorumTracker) step(ctx context.Context, lock LeaderLock, seen QuorumSeen) (QuorumReport, error) {
 	t.seen = seen
 	report := QuorumReport{Recorded: seen.Record, Revision: seen.Revision}
 	switch {

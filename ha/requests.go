@@ -93,6 +93,12 @@ func (n *Node) Reinitialize(ctx context.Context, req ReinitializeRequest) error 
 	return n.requests.submit(ctx, &operatorRequest{Copy: true, reclone: req}, n.notify)
 }
 
+// closeRequests ends the pending requests of operators, and refuses later ones.
+func (n *Node) closeRequests() {
+	n.requests.close()
+	n.schedules.close()
+}
+
 // nextRequest updates the scheduled restart and returns the pending operator request, or nil.
 func (n *Node) nextRequest(ctx context.Context) *operatorRequest {
 	if planned := n.schedules.now(); planned != nil {

@@ -182,6 +182,7 @@ func (s *server) startStandby(ctx context.Context, up pg.Upstream) error {
 	// If recovery takes longer than the timeout, it continues in the background.
 	ctx, cancel := timectx.With(ctx, s.cfg.Clock, s.cfg.Timing.ElectionTimeout, "standby startup")
 	defer cancel()
+	s.noteStart(pg.RoleStandby)
 	err := s.cfg.Effects.Run("server/start-standby", func() error { return s.cfg.Postgres.StartStandby(ctx, up) })
 	if err != nil {
 		err = fmt.Errorf("%w: %w", errStart, err)

@@ -223,11 +223,8 @@ func (n *Node) warnings() (codes, texts []string) {
 		all = append(all, warn.NoSessions.Newf("PostgreSQL replicates and can take part in a failover, but accepts no connections "+
 			"until a transaction with more than 64 subtransactions has ended on the primary"))
 	}
-	if n.cfg.CodedWarnings != nil {
-		all = append(all, n.cfg.CodedWarnings()...)
-	}
 	if n.cfg.Warnings != nil {
-		all = append(all, warn.Other.Each(n.cfg.Warnings()...)...)
+		all = append(all, n.cfg.Warnings()...)
 	}
 	return warn.Split(all)
 }

@@ -44,9 +44,6 @@ type SwitchoverConfig struct {
 	Memory   *Memory
 	Name     string // of this node
 
-	// DrainingClients, if set, lets the wait for open transactions end early. See the field of
-	// [NodeConfig] with that name.
-	DrainingClients func() (busy, unconfirmed bool)
 	// Tracker is the node's QuorumTracker, if it has one. A switchover does not stop the server while
 	// a change of the quorum has an unknown outcome, because that change could make the handover fail.
 	// An [Instance] sets this field.
@@ -94,8 +91,10 @@ type SwitchoverCoordinator struct {
 	// onShutdown is called before the server is stopped, which can block Step for minutes, and the
 	// returned function afterward. The shutdown is abandoned if the returned context is canceled.
 	onShutdown func(ctx context.Context) (_ context.Context, end func())
-	connected  bool   // an Instance uses the coordinator
-	steps      uint64 // the number of calls of Step
+	// drainingClients is API.DrainingClients, or nil.
+	drainingClients func() (busy, unconfirmed bool)
+	connected       bool            // an Instance uses the coordinator
+	last            *switchoverStep // the result of the last Step, for the Instance
 
 	mark    switchoverMark
 	since   time.Time // when the phase was first seen
@@ -227,7 +226,18 @@ func requested(s stored.Switchover) switchover.Request {
 // Step decides on and performs one action. After an error, the outcome of the action is unknown.
 // The caller should observe again and call Step again.
 func (c *SwitchoverCoordinator) Step(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
-	c.steps++
+	out, err := c.step(ctx, seen)
+	c.last = &switchoverStep{out, err}
+	return out, err
+}
+
+// switchoverStep is the result of a call of Step.
+type switchoverStep struct {
+	outcome SwitchoverOutcome
+	err     error
+}
+
+func (c *SwitchoverCoordinator) step(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
 	if c.Idle(seen.Records) {
 		c.drain = drain.Drain{}
 		return SwitchoverOutcome{Plan: switchover.Plan{Action: switchover.Idle}}, nil
@@ -286,7 +296,7 @@ func (c *SwitchoverCoordinator) draining(ctx context.Context, plan switchover.Pl
 		return plan.Action == switchover.Wait && c.drain.Active(c.cfg.Clock.Now())
 	}
 	return !c.drain.Step(ctx, drain.Config{
-		Postgres: c.cfg.Postgres, Timeout: seen.DrainTimeout, Clients: c.cfg.DrainingClients,
+		Postgres: c.cfg.Postgres, Timeout: seen.DrainTimeout, Clients: c.drainingClients,
 		Timing: c.cfg.Timing, Clock: c.cfg.Clock, Logger: c.cfg.Logger,
 	})
 }

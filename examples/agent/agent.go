@@ -32,12 +32,15 @@ type Config struct {
 	Create  bool        // allows this node to create the cluster
 	Mode    quorum.Mode // default: quorum
 	Timing  ha.Timing
+	// SingleNode lets a new cluster serve without a replica.
+	SingleNode bool
 	// TrustedNetwork allows creating the cluster in a store without a login or TLS.
 	TrustedNetwork bool
 
 	Store    dcs.Store
 	Postgres ha.PostgresController
 	Disk     ha.Disk // for the node's durable state
+	API      ha.API  // for fast failover, writes during a store outage, and health checks
 	Logger   *slog.Logger
 
 	// The simulator sets these fields.
@@ -139,7 +142,9 @@ func New(cfg Config) (*Agent, error) {
 		Elector:     elector,
 		Tracker:     tracker,
 		Coordinator: coordinator,
+		API:         cfg.API,
 
+		SingleNode:     cfg.SingleNode,
 		TrustedNetwork: cfg.TrustedNetwork,
 	})
 	if err != nil {

@@ -24,6 +24,7 @@ func simulated(ctx context.Context, env hatest.Env, plan hatest.Plan) error {
 		Store:    env.Store,
 		Postgres: env.Postgres,
 		Disk:     env.Disk,
+		API:      env.API,
 		Logger:   env.Logger,
 		Clock:    env.Clock,
 		Wall:     env.Wall,

@@ -17,6 +17,8 @@ import (
 
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/metrics"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -79,9 +81,15 @@ func (n node) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
+	// The other nodes learn the free port from the store.
+	service, err := api.Open(ctx, api.Config{Listen: "127.0.0.1:0", Metrics: metrics.NewCollector("example", n.name)})
+	if err != nil {
+		return err
+	}
+	defer service.Close()
 	node, err := ha.NewNode(ha.NodeConfig{
 		Cluster: "example", Name: n.name, Store: store, Postgres: server, Disk: disk, Host: "127.0.0.1", Port: n.port,
-		Bootstrap: n.create, Logger: slog.Default(), Policy: n.policy(),
+		API: service, Bootstrap: n.create, Logger: slog.Default(), Policy: n.policy(),
 	})
 	if err != nil {
 		return err

@@ -16,8 +16,6 @@ func TestSimulation(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			env.Serve(node.Promise)
-			env.Obey(node)
 			return node.Run(ctx)
 		},
 	})

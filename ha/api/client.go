@@ -58,7 +58,7 @@ type Client struct {
 }
 
 var (
-	_ ha.Peers    = (*Client)(nil)
+	_ peer.Peers  = (*Client)(nil)
 	_ peer.Prober = (*Client)(nil)
 )
 
@@ -115,7 +115,7 @@ func (c *Client) dialTLS(ctx context.Context, network, address string) (net.Conn
 	return dialer.DialContext(ctx, network, address)
 }
 
-// AskPromise implements ha.Peers. It uses only the scheme, host and port of the peer's APIURL. An
+// AskPromise requests a promise from a node; see [ha.API]. It uses only the scheme, host and port of the peer's APIURL. An
 // error names the peer, its address and the cause of the failure.
 func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (ha.Promise, error) {
 	promise, err := c.askPromise(ctx, peer, ask)

@@ -1,6 +1,15 @@
 // Package api implements a node's REST API: health checks for load balancers, endpoints for
-// operators, and requests between nodes. It provides a Handler, a Server that runs the Handler, and
-// a Client that implements ha.Peers.
+// operators, and requests between nodes. Most programs need only [Open]:
+//
+//	service, err := api.Open(ctx, api.Config{
+//		Listen:      "10.0.0.1:8008",
+//		Credentials: api.CredentialsConfig{Username: "pghad", PasswordFile: "/etc/agent/api-password"},
+//	})
+//	...
+//	defer service.Close()
+//
+// Set the [Service] as the API in ha.NodeConfig or ha.InstanceConfig. It consists of a [Handler], a
+// [Server] that runs the Handler, and a [Client], which you can also use separately.
 //
 // Health checks and requests between nodes work without the store. During a store outage, a primary
 // stays writable as long as its quorum members promise not to elect another node, and load

@@ -51,7 +51,7 @@ func (f *followers) forget(id string) {
 	delete(f.confirming, id)
 }
 
-// DrainingClients implements ha.NodeConfig.DrainingClients for the clients of this Handler. Watchers
+// DrainingClients implements the method of [ha.API] for the clients of this Handler. Watchers
 // are busy until they have confirmed the current response of GET /watch. Load balancers, and watchers
 // without an ID, never confirm it.
 func (h *Handler) DrainingClients() (busy, unconfirmed bool) {

@@ -56,7 +56,7 @@ func example() error {
 	go func() { served <- server.Serve(handler) }()
 	peer := ha.Peer{Name: "b", APIURL: api.URL(server.Addr().String(), credentials.Encrypted())}
 
-	// The primary. A real program sets ha.NodeConfig.Peers, and the node calls the client itself.
+	// The primary. A real program gives a Service to its node, which calls the client itself.
 	client := api.NewClient(api.ClientConfig{Credentials: credentials})
 	defer client.Close()
 	for _, term := range []uint64{7, 8} {

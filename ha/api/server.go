@@ -170,7 +170,7 @@ func isLoopback(address net.Addr) bool {
 	return ok && tcp.IP.IsLoopback()
 }
 
-// URL returns the URL that a node publishes in ha.NodeConfig.APIURL. The address is the host:port
+// URL returns the URL that a node publishes for its API. The address is the host:port
 // that other nodes use to reach it.
 func URL(address string, encrypted bool) string {
 	base := url.URL{Scheme: "http", Host: address}

@@ -66,7 +66,7 @@ func (s *simulated) agent(ctx context.Context, env hatest.Env) error {
 	node, err := ha.NewNode(ha.NodeConfig{
 		Events:  events,
 		Cluster: "sim", Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Host: env.Address, Port: env.Port, Place: env.Address,
-		Bootstrap: env.Name == "a", Version: "simulated", Peers: env.Peers, APIURL: env.APIURL,
+		Bootstrap: env.Name == "a", Version: "simulated", API: env.API,
 		Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects,
 	})
 	if err != nil {
@@ -85,7 +85,6 @@ func (s *simulated) agent(ctx context.Context, env hatest.Env) error {
 		return err
 	}
 	defer handler.Close()
-	env.Serve(node.Promise)
 	s.mu.Lock()
 	s.handlers[env.Name], s.nodes[env.Name] = handler, node
 	s.mu.Unlock()

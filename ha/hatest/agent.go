@@ -38,14 +38,13 @@ type Env struct {
 	Rand     io.Reader
 	Disk     ha.Disk
 	Postgres ha.PostgresController // nil without Config.Postgres
-	// Peers sends requests to other agents at their APIURL. Serve registers the handler for
-	// requests to this agent, which stays registered until the agent exits.
-	Peers ha.Peers
-	Serve func(handler PromiseHandler)
-	// Obey registers the node that receives operators' restart and re-clone requests. The
-	// registration lasts until the agent exits.
+	// API connects the agent to the other agents and to operators. Pass it to ha.NewNode or
+	// ha.NewInstance.
+	API ha.API
+	// Serve and Obey replace what API has attached, until the agent exits. Serve registers the handler
+	// for the requests of other agents, and Obey the receiver of restart and re-clone requests.
+	Serve   func(handler PromiseHandler)
 	Obey    func(node Obedient)
-	APIURL  string
 	Logger  *slog.Logger
 	Effects ha.Effects // hooks for crash points
 }
@@ -89,7 +88,8 @@ func (w *world) program(life *simworld.Agent) func(context.Context) {
 	if a.foreign != "" {
 		env.Store = prefixedStore{env.Store, a.foreign}
 	}
-	env.Disk, env.Peers, env.APIURL = &disk{agent: a}, &peers{agent: a}, apiURL(a.host.name)
+	env.Disk = &disk{agent: a}
+	env.API = &peers{agent: a, serve: env.Serve, obey: env.Obey}
 	if w.servers != nil {
 		c := w.servers.controller(a, a.host.name)
 		if env.Postgres = c; a.host.name == w.cfg.witness {

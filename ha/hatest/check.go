@@ -40,13 +40,12 @@ const (
 )
 
 // NodeConfig returns the configuration of an ha.Node that runs on this host under the given plan.
-// The caller can add a Policy or Events. After creating the node, it passes the node's Promise
-// method to Env.Serve and the node to Env.Obey.
+// The caller can add a Policy or Events.
 func (env Env) NodeConfig(cluster string, plan Plan) ha.NodeConfig {
 	return ha.NodeConfig{
-		Cluster: cluster, Name: env.Name, Host: env.Address, Port: env.Port, Place: env.Address, APIURL: env.APIURL,
+		Cluster: cluster, Name: env.Name, Host: env.Address, Port: env.Port, Place: env.Address,
 		Bootstrap: env.Name == "a", Timing: plan.Timing, Mode: plan.Mode,
-		Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Peers: env.Peers,
+		Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, API: env.API,
 		Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects,
 		StoreHosts: plan.storeHosts,
 	}

@@ -21,8 +21,6 @@ func plainNode(modify func(*ha.NodeConfig)) func(context.Context, Env, Plan) err
 		if err != nil {
 			return err
 		}
-		env.Serve(node.Promise)
-		env.Obey(node)
 		return node.Run(ctx)
 	}
 }

@@ -110,7 +110,7 @@ func (c *copies) runAgent(ctx context.Context, env Env) error {
 	}
 	node, err := ha.NewNode(ha.NodeConfig{
 		Namespace: n.site.namespace, Cluster: cluster, Name: n.node, Store: n.site.store(env.Store), Postgres: postgres, Disk: env.Disk,
-		Host: n.address, Port: env.Port, Place: n.place, APIURL: apiURL(n.address), Peers: env.Peers, Version: "simulated",
+		Host: n.address, Port: env.Port, Place: n.place, API: movedAPI{env.API, apiURL(n.address)}, Version: "simulated",
 		Timing: c.timing, Mode: c.plan.Mode, Bootstrap: n.bootstrap, Existing: n.existing, Standby: n.standby,
 		Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: n.site.reader,
 	})
@@ -127,8 +127,6 @@ func (c *copies) runAgent(ctx context.Context, env Env) error {
 	if err := node.Reconfigure(settings); err != nil {
 		return fmt.Errorf("could not configure the agent of %s: %w", n.name, err)
 	}
-	env.Serve(node.Promise)
-	env.Obey(node)
 	return node.Run(ctx)
 }
 
@@ -143,3 +141,11 @@ func (c adoptingController) Init(ctx context.Context) error {
 	}
 	return err
 }
+
+// movedAPI is an API that is published under another host's address.
+type movedAPI struct {
+	ha.API
+	url string
+}
+
+func (m movedAPI) URL() string { return m.url }

@@ -66,7 +66,6 @@ func runDrain(t *testing.T, host string, timeout time.Duration, stop plannedStop
 		if err != nil {
 			return err
 		}
-		env.Serve(node.Promise)
 		ctx, exit := context.WithCancelCause(ctx)
 		var tasks sync.WaitGroup
 		defer tasks.Wait()

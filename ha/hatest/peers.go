@@ -11,24 +11,39 @@ import (
 	"github.com/pghad/pghad/internal/test/simworld"
 )
 
-// PromiseHandler handles promise requests from other agents; see ha.Peers. Its context is canceled
+// PromiseHandler handles promise requests from other agents; see ha.API. Its context is canceled
 // when the agent exits.
 type PromiseHandler func(context.Context, ha.PromiseRequest) (ha.Promise, error)
 
 // apiPort is the port of the agents' API.
 const apiPort = 8008
 
-// apiURL returns the Env.APIURL of a host.
+// apiURL returns the URL of the API on a host.
 func apiURL(host string) string {
 	return (&url.URL{Scheme: "http", Host: net.JoinHostPort(host, strconv.Itoa(apiPort))}).String()
 }
 
-// peers is an agent's client for the other agents.
-type peers struct{ agent *agent }
+// peers is an agent's ha.API.
+type peers struct {
+	agent *agent
+	serve func(PromiseHandler)
+	obey  func(Obedient)
+}
 
-var _ ha.Peers = (*peers)(nil)
+// Attach implements ha.API.
+func (p *peers) Attach(node *ha.Node) (ha.Events, error) {
+	p.serve(node.Promise)
+	p.obey(node)
+	return ha.Events{}, nil
+}
 
-// AskPromise implements ha.Peers. See simworld.Message for how requests are delivered or lost.
+// URL implements ha.API.
+func (p *peers) URL() string { return apiURL(p.agent.host.name) }
+
+// DrainingClients implements ha.API. The simulated clients follow the notice without confirming it.
+func (*peers) DrainingClients() (busy, unconfirmed bool) { return false, true }
+
+// AskPromise implements ha.API. See simworld.Message for how requests are delivered or lost.
 func (p *peers) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (ha.Promise, error) {
 	asked := func(err error) error { return fmt.Errorf("ask %s for a promise: %w", peer.Name, err) }
 	if cause := context.Cause(ctx); cause != nil {

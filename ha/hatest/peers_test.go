@@ -42,7 +42,7 @@ func requestPromise(t *testing.T, network hatest.Network, fault func(w *hatest.W
 		waiting, cancel := env.Clock.WithTimeout(ctx, 2*time.Second)
 		defer cancel()
 		var a answer
-		a.promise, a.err = env.Peers.AskPromise(waiting, ha.Peer{Name: "b", APIURL: "http://b:8008"}, ha.PromiseRequest{Term: 7, For: time.Second})
+		a.promise, a.err = env.API.AskPromise(waiting, ha.Peer{Name: "b", APIURL: "http://b:8008"}, ha.PromiseRequest{Term: 7, For: time.Second})
 		a.took = env.Clock.Since(began)
 		got = &a
 		<-ctx.Done()
@@ -107,10 +107,10 @@ func TestPeerRequestErrors(t *testing.T) {
 			ctx context.Context
 			url string
 		}{{ctx, ""}, {ctx, "://"}, {ended, "http://b:8008"}} {
-			_, err := env.Peers.AskPromise(q.ctx, ha.Peer{Name: "b", APIURL: q.url}, ha.PromiseRequest{})
+			_, err := env.API.AskPromise(q.ctx, ha.Peer{Name: "b", APIURL: q.url}, ha.PromiseRequest{})
 			errs = append(errs, err.Error())
 		}
-		_, err := env.Peers.AskPromise(ctx, ha.Peer{Name: "c", APIURL: "http://nobody:8008"}, ha.PromiseRequest{})
+		_, err := env.API.AskPromise(ctx, ha.Peer{Name: "c", APIURL: "http://nobody:8008"}, ha.PromiseRequest{})
 		errs = append(errs, err.Error())
 		return nil
 	}

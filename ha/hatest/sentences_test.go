@@ -23,7 +23,7 @@ func (s *statusLog) agent(p hatest.Plan) hatest.Agent {
 	return func(ctx context.Context, env hatest.Env) error {
 		node, err := ha.NewNode(ha.NodeConfig{
 			Cluster: "sim", Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Host: env.Address, Port: env.Port,
-			Timing: p.Timing, Bootstrap: env.Name == "a", Peers: env.Peers, APIURL: env.APIURL,
+			Timing: p.Timing, Bootstrap: env.Name == "a", API: env.API,
 			Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects,
 			Events: ha.Events{Plan: func(info ha.PlanInfo) {
 				s.mu.Lock()
@@ -34,7 +34,6 @@ func (s *statusLog) agent(p hatest.Plan) hatest.Agent {
 		if err != nil {
 			return err
 		}
-		env.Serve(node.Promise)
 		return node.Run(ctx)
 	}
 }

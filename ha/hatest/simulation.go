@@ -76,7 +76,7 @@ func NodeAgent(plan Plan) Agent {
 			Cluster: cluster, Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk,
 			Host: env.Address, Port: env.Port, Place: env.Address, Timing: plan.timingOf(env.Name, env.Life), Mode: plan.Mode, Bootstrap: env.Name == "a", Version: "simulated",
 			Relaxed: own.Relaxed, Zone: own.Zone, Priority: own.Priority, NoFailover: own.NoFailover, MinFailoverInterval: own.MinFailoverInterval,
-			Peers: env.Peers, APIURL: env.APIURL, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: reader,
+			API: env.API, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects, Reader: reader,
 			StoreHosts: plan.storeHosts, SingleNode: plan.Nodes == 1,
 			Events: ha.Events{Config: applyConfig(env.Clock, env.Name, own, func() *ha.Node { return node })},
 		})
@@ -86,8 +86,6 @@ func NodeAgent(plan Plan) Agent {
 		if err != nil {
 			return fmt.Errorf("agent of %s: %w", env.Name, err)
 		}
-		env.Serve(node.Promise)
-		env.Obey(node)
 		return node.Run(ctx)
 	}
 }

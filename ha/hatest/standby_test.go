@@ -51,7 +51,7 @@ func siteAgent(ctx context.Context, env hatest.Env) error {
 	own, other := sitesOf(env.Name)
 	node, err := ha.NewNode(ha.NodeConfig{
 		Cluster: own.name, Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Host: env.Address, Port: env.Port, Place: env.Address,
-		Bootstrap: env.Name == own.hosts[0], Standby: own.name == far.name, Version: "simulated", Peers: env.Peers, APIURL: env.APIURL,
+		Bootstrap: env.Name == own.hosts[0], Standby: own.name == far.name, Version: "simulated", API: env.API,
 		Clock: env.Clock, Wall: env.Wall, Rand: env.Rand, Logger: env.Logger, Effects: env.Effects,
 	})
 	if err != nil {
@@ -64,7 +64,6 @@ func siteAgent(ctx context.Context, env hatest.Env) error {
 	if err := node.Reconfigure(settings); err != nil {
 		return err
 	}
-	env.Serve(node.Promise)
 	return node.Run(ctx)
 }
 

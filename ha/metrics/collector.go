@@ -1,56 +1,99 @@
 package metrics
 
 import (
+	"log/slog"
+	"net/http"
+	"sync"
 	"time"
 
 	"github.com/benbjohnson/clock"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 )
 
-// Collector is a prometheus.Collector for a node. Create it with NewNode.
+// Collector is a prometheus.Collector for one node. It also serves its metrics over HTTP, so that it can
+// be the Metrics of an api.Config.
 type Collector struct {
-	node   interface{ Status() ha.NodeStatus }
-	clock  clock.Clock
-	gauges []gauge
-	counts *counts
+	clock   clock.Clock
+	gauges  []gauge
+	counts  *counts
+	handler http.Handler
+
+	mu     sync.Mutex           // protects status
+	status func() ha.NodeStatus // nil until Attach is called
 }
 
-var _ prometheus.Collector = (*Collector)(nil)
+var (
+	_ prometheus.Collector = (*Collector)(nil)
+	_ api.Metrics          = (*Collector)(nil)
+)
 
-// NewNode calls ha.NewNode and also returns a Collector for the node. The callbacks in cfg.Events
-// and cfg.Effects are still called.
-func NewNode(cfg ha.NodeConfig) (*ha.Node, *Collector, error) {
-	collector := newCollector(&cfg)
-	node, err := ha.NewNode(cfg)
-	if err != nil {
-		return nil, nil, err
-	}
-	collector.node = node
-	return node, collector, nil
-}
+// NewCollector returns a Collector for the node with the given cluster and name.
+func NewCollector(cluster, name string) *Collector { return newCollector(cluster, name, clock.New()) }
 
-// newCollector returns a Collector and modifies cfg so that the node reports to it.
-func newCollector(cfg *ha.NodeConfig) *Collector {
-	if cfg.Clock == nil {
-		cfg.Clock = clock.New()
-	}
-	labels := prometheus.Labels{"scope": cfg.Cluster, "name": cfg.Name}
-	c := &Collector{clock: cfg.Clock, counts: newCounts(cfg.Clock, labels)}
+func newCollector(cluster, name string, clk clock.Clock) *Collector {
+	labels := prometheus.Labels{"scope": cluster, "name": name}
+	c := &Collector{clock: clk, counts: newCounts(clk, labels)}
 	for _, list := range [][]gauge{patroniGauges(), stateGauges()} {
 		for _, g := range list {
 			g.desc = prometheus.NewDesc(g.name, g.help, g.labels, labels)
 			c.gauges = append(c.gauges, g)
 		}
 	}
-	cfg.Events = c.counts.events(cfg.Events)
-	cfg.Effects = c.counts.effects(cfg.Effects)
-	if cfg.Store != nil { // ha.NewNode rejects a nil Store
-		cfg.Store = measuredStore{cfg.Store, c.counts}
-	}
+	c.handler = Handler(nil, c)
 	return c
+}
+
+// NewNode calls ha.NewNode, and also returns a Collector that is attached to the node and measures its
+// store. The callbacks in cfg.Events are still called.
+func NewNode(cfg ha.NodeConfig) (*ha.Node, *Collector, error) {
+	if cfg.Clock == nil {
+		cfg.Clock = clock.New()
+	}
+	c := newCollector(cfg.Cluster, cfg.Name, cfg.Clock)
+	cfg.Events = c.counts.events(cfg.Events)
+	if cfg.Store != nil { // ha.NewNode rejects a nil Store
+		cfg.Store = c.Measure(cfg.Store)
+	}
+	node, err := ha.NewNode(cfg)
+	if err != nil {
+		return nil, nil, err
+	}
+	c.Attach(node)
+	return node, c, nil
+}
+
+// Measure returns a store that reports the latency and the errors of its requests to the Collector.
+// Give it to the node, or to all of its pieces.
+func (c *Collector) Measure(store dcs.Store) dcs.Store { return measuredStore{store, c.counts} }
+
+// Attach implements api.Metrics.
+func (c *Collector) Attach(node *ha.Node) ha.Events {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.status = node.Status
+	return c.counts.events(ha.Events{})
+}
+
+// ServeHTTP serves the metrics as [Handler] does.
+func (c *Collector) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.handler.ServeHTTP(w, r) }
+
+// Handler serves the metrics of the given collectors, of the process and of the Go runtime. The logger
+// receives the errors of collectors, and may be nil. Handler panics if two collectors conflict.
+func Handler(logger *slog.Logger, own ...prometheus.Collector) http.Handler {
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(own...)
+	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), collectors.NewGoCollector())
+	opts := promhttp.HandlerOpts{ErrorHandling: promhttp.ContinueOnError}
+	if logger != nil {
+		opts.ErrorLog = slog.NewLogLogger(logger.Handler(), slog.LevelWarn)
+	}
+	return promhttp.HandlerFor(registry, opts)
 }
 
 // Describe implements prometheus.Collector.
@@ -65,7 +108,13 @@ func (c *Collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(to chan<- prometheus.Metric) {
-	seen := newView(c.node.Status(), c.clock.Now())
+	c.mu.Lock()
+	status := c.status
+	c.mu.Unlock()
+	if status == nil {
+		return
+	}
+	seen := newView(status(), c.clock.Now())
 	for _, g := range c.gauges {
 		kind := prometheus.GaugeValue
 		if g.counter {

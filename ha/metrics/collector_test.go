@@ -81,18 +81,13 @@ pghad_xid_age gauge
 pghad_zone_info gauge zone
 `
 
-// statusFunc adapts a function to the Status method of a node.
-type statusFunc func() ha.NodeStatus
-
-func (r statusFunc) Status() ha.NodeStatus { return r() }
-
 // gather returns the metrics of a node with the given status.
 func gather(t *testing.T, now time.Time, status ha.NodeStatus) []*dto.MetricFamily {
 	t.Helper()
 	clk := clock.NewMock()
 	clk.Set(now)
-	c := newCollector(&ha.NodeConfig{Cluster: status.Cluster, Name: status.Name, Clock: clk})
-	c.node = statusFunc(func() ha.NodeStatus { return status })
+	c := newCollector(status.Cluster, status.Name, clk)
+	c.status = func() ha.NodeStatus { return status }
 	registry := prometheus.NewPedanticRegistry()
 	require.NoError(t, registry.Register(c))
 	families, err := registry.Gather()

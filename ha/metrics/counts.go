@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/pg"
 )
 
 // causeRestart is the cause label for an outage that ended because the same primary restarted
@@ -105,18 +106,7 @@ func (c *counts) events(next ha.Events) ha.Events {
 	all.Gate = both(c.onGate, next.Gate)
 	all.Switchover = both(c.onSwitchover, next.Switchover)
 	all.Rejoin = both(c.onRejoin, next.Rejoin)
-	return all
-}
-
-// effects returns callbacks that update the counters and also call the callbacks in the next
-// argument.
-func (c *counts) effects(next ha.Effects) ha.Effects {
-	all := next
-	all.Before = both(func(name string) {
-		if name == "server/start-primary" || name == "server/start-standby" {
-			c.starts.Inc()
-		}
-	}, next.Before)
+	all.Start = both(func(pg.Role) { c.starts.Inc() }, next.Start)
 	return all
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/pg"
 )
 
 // TestOutagesByCause verifies that each outage is counted once, labeled with the event that ended
@@ -66,11 +67,8 @@ func TestCountsForwardCallbacks(t *testing.T) {
 		events.Rejoin(info)
 	}
 	events.Switchover(ha.SwitchoverInfo{Phase: "failed"})
-	effects := counts.effects(ha.Effects{Before: emit})
-	effects.Before("server/start-standby")
-	effects.Before("server/stop")
-	require.Nil(t, effects.After)
-	require.Equal(t, []string{"plan", "follow", "rewind", "clone", "beside", "failed", "server/start-standby", "server/stop"}, calls)
+	events.Start(pg.RoleStandby)
+	require.Equal(t, []string{"plan", "follow", "rewind", "clone", "beside", "failed"}, calls)
 
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(counts.all()...)

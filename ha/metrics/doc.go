@@ -1,14 +1,12 @@
-// Package metrics exports Prometheus metrics for an ha.Node.
+// Package metrics exports Prometheus metrics for an ha.Node or an ha.Instance.
 //
-// NewNode is like ha.NewNode, but also returns a Collector:
+// To serve them at GET /metrics, give a [Collector] to the node's API:
 //
-//	node, collector, err := metrics.NewNode(cfg)
-//	...
-//	registry := prometheus.NewRegistry()
-//	registry.MustRegister(collector)
-//	handler := promhttp.HandlerFor(registry, promhttp.HandlerOpts{})
+//	collector := metrics.NewCollector("orders", "db1")
+//	service, err := api.Open(ctx, api.Config{Listen: "127.0.0.1:8008", Metrics: collector})
 //
-// Set the handler as api.HandlerConfig.Metrics to serve GET /metrics to authorized clients.
+// For the metrics of store requests, also pass the store through [Collector.Measure]. A Node without
+// such an API gets its Collector from [NewNode]. You can register a Collector in a registry of your own.
 //
 // The Collector reads only from memory, so it works while the store or PostgreSQL is unresponsive.
 // As in Patroni, all metrics have the labels scope (the cluster) and name (the node), so the

@@ -41,13 +41,12 @@ func TestChangesAreCounted(t *testing.T) {
 	agent := func(ctx context.Context, env hatest.Env) error {
 		node, collector, err := metrics.NewNode(ha.NodeConfig{
 			Cluster: "sim", Name: env.Name, Store: env.Store, Postgres: env.Postgres, Disk: env.Disk, Host: env.Address, Port: env.Port, Place: env.Address,
-			Timing: plan.Timing, Bootstrap: env.Name == "a", Peers: env.Peers, APIURL: env.APIURL, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand,
+			Timing: plan.Timing, Bootstrap: env.Name == "a", API: env.API, Clock: env.Clock, Wall: env.Wall, Rand: env.Rand,
 			Logger: env.Logger, Effects: env.Effects,
 		})
 		if err != nil {
 			return err
 		}
-		env.Serve(node.Promise)
 		err = node.Run(ctx)
 
 		registry := prometheus.NewPedanticRegistry()

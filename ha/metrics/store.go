@@ -41,6 +41,9 @@ type measuredStore struct {
 	counts *counts
 }
 
+// Exposure keeps an unprotected store from passing as protected; see dcs.Exposure.
+func (s measuredStore) Exposure() error { return dcs.Exposure(s.Store) }
+
 func (s measuredStore) Get(ctx context.Context, key string) (dcs.KV, error) {
 	sent := s.counts.clock.Now()
 	kv, err := s.Store.Get(ctx, key)

@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -128,4 +129,15 @@ func TestSessionKeepsProver(t *testing.T) {
 	prover, proves := able.(dcs.Prover)
 	require.True(t, proves)
 	require.NoError(t, prover.RenewIf(t.Context(), nil))
+}
+
+type exposedStore struct{ dcs.Store }
+
+func (exposedStore) Exposure() error { return errors.New("no login") }
+
+func TestMeasureKeepsExposure(t *testing.T) {
+	t.Parallel()
+	collector := NewCollector("orders", "a")
+	require.Error(t, dcs.Exposure(collector.Measure(exposedStore{})))
+	require.NoError(t, dcs.Exposure(collector.Measure(&stubStore{})))
 }

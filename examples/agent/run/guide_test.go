@@ -4,10 +4,13 @@ import (
 	"context"
 	"crypto/tls"
 	"log/slog"
+	"net"
 
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/examples/agent"
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/metrics"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -34,9 +37,21 @@ func runNode(ctx context.Context, name, host, password string, login *tls.Config
 	if err != nil {
 		return err
 	}
+	service, err := api.Open(ctx, api.Config{
+		Listen: net.JoinHostPort(host, "8008"),
+		Credentials: api.CredentialsConfig{
+			CertFile: "/etc/agent/node.crt", KeyFile: "/etc/agent/node.key", CAFile: "/etc/agent/ca.crt",
+			Username: "pghad", PasswordFile: "/etc/agent/api-password",
+		},
+		Metrics: metrics.NewCollector("orders", name),
+	})
+	if err != nil {
+		return err
+	}
+	defer service.Close()
 	a, err := agent.New(agent.Config{
 		Cluster: "orders", Name: name, Host: host, Port: 5432, Create: name == "db1",
-		Store: store, Postgres: server, Disk: disk, Logger: slog.Default(),
+		Store: store, Postgres: server, Disk: disk, API: service, Logger: slog.Default(),
 	})
 	if err != nil {
 		return err

@@ -1,8 +1,8 @@
 // Command run runs the reference daemon on a real server, with etcd or ZooKeeper as its store. It
-// starts and stops PostgreSQL with shell commands, and serves health checks over HTTP.
+// starts and stops PostgreSQL with shell commands, and serves pghad's REST API.
 //
 //	go run ./examples/agent/run -name a -dir /var/lib/agent/a -password-file /etc/agent/password -create
-//	curl -i http://127.0.0.1:8008/role
+//	curl -i http://127.0.0.1:8008/primary
 package main
 
 import (
@@ -12,19 +12,19 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"net/http"
 	"os"
 	"os/signal"
 	"path/filepath"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/dcs/zk"
 	"github.com/pghad/pghad/examples/agent"
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/metrics"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -34,12 +34,17 @@ var (
 	host        = flag.String("host", "127.0.0.1", "address at which other nodes reach this server")
 	port        = flag.Int("port", 5432, "PostgreSQL port")
 	create      = flag.Bool("create", false, "allow this node to create the cluster")
+	singleNode  = flag.Bool("single-node", false, "let a new cluster serve without a replica")
 	ttl         = flag.Duration("ttl", ha.DefaultTTL, "time after which the lock of a failed leader expires")
 	etcdURL     = flag.String("etcd", "http://127.0.0.1:2379", "client URL of etcd")
 	zookeeper   = flag.String("zookeeper", "", "host:port of ZooKeeper, to use instead of etcd")
-	trusted     = flag.Bool("trusted-network", false, "allow creating the cluster in a store on another host, which has no login or TLS")
+	trusted     = flag.Bool("trusted-network", false, "allow a store without a login or TLS, and an API without TLS")
 	dir         = flag.String("dir", "", "absolute path of the directory for the data and the node's state")
-	httpAddress = flag.String("http", "127.0.0.1:8008", "listen address for /health, /role and /status")
+	httpAddress = flag.String("http", "", "listen address of the REST API (default: port 8008 of -host)")
+	apiSecret   = flag.String("api-password-file", "", "file with the password of the API's user pghad (required for other hosts)")
+	certFile    = flag.String("cert", "", "this node's certificate for the API (required for other hosts)")
+	keyFile     = flag.String("key", "", "the key of that certificate")
+	caFile      = flag.String("ca", "", "the CA that has signed the certificates of all nodes")
 	secretFile  = flag.String("password-file", "", "file with the password of the replication role, the same on all nodes (required)")
 	hba         = flag.String("hba", "host all all samenet scram-sha-256", "pg_hba.conf entry for clients")
 	binDir      = flag.String("bin", "", "directory of the PostgreSQL binaries (default: search for them)")
@@ -73,6 +78,12 @@ func run() error {
 	if err != nil {
 		return err
 	}
+	collector := metrics.NewCollector(*clusterName, *name)
+	service, err := openAPI(ctx, collector)
+	if err != nil {
+		return err
+	}
+	defer service.Close()
 	a, err := agent.New(agent.Config{
 		Cluster:  *clusterName,
 		Name:     *name,
@@ -80,25 +91,34 @@ func run() error {
 		Port:     *port,
 		Create:   *create,
 		Timing:   timing(),
-		Store:    store,
+		Store:    collector.Measure(store),
 		Postgres: server,
 		Disk:     disk,
+		API:      service,
 		Logger:   slog.Default(),
 
+		SingleNode:     *singleNode,
 		TrustedNetwork: *trusted,
 	})
 	if err != nil {
 		return err
 	}
-
-	listener, err := net.Listen("tcp", *httpAddress)
-	if err != nil {
-		return err
-	}
-	web := &http.Server{Handler: a.Handler(), ReadHeaderTimeout: time.Second}
-	defer web.Close()      //nolint:errcheck // the process is about to exit
-	go web.Serve(listener) //nolint:errcheck // it returns when the server is closed
 	return a.Run(ctx)
+}
+
+func openAPI(ctx context.Context, collector *metrics.Collector) (*api.Service, error) {
+	credentials := api.CredentialsConfig{CertFile: *certFile, KeyFile: *keyFile, CAFile: *caFile, TrustedNetwork: *trusted}
+	if *apiSecret != "" {
+		credentials.Username = "pghad"
+		credentials.PasswordFile = *apiSecret
+	}
+	return api.Open(ctx, api.Config{
+		Listen:      cmp.Or(*httpAddress, net.JoinHostPort(*host, "8008")),
+		Credentials: credentials,
+		Metrics:     collector,
+		Timing:      timing(),
+		Logger:      slog.Default(),
+	})
 }
 
 func openStore(ctx context.Context) (dcs.Store, error) {

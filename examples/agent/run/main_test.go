@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,12 +18,11 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/dcs/zk"
-	"github.com/pghad/pghad/examples/agent"
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/test/prove"
@@ -111,10 +109,21 @@ func (n *node) get(path string) (code int, text string) {
 	return answer.StatusCode, string(body)
 }
 
-func (n *node) report() (r agent.Report) {
-	_, text := n.get("/status")
-	_ = json.Unmarshal([]byte(text), &r) // an unreachable agent gives an empty report
-	return r
+// serves reports whether a health check of the node passes.
+func (n *node) serves(path string) bool {
+	code, _ := n.get(path)
+	return code == http.StatusOK
+}
+
+// quorum returns the setting that commits wait for on a primary, or "" if the server is unreachable.
+func (n *node) quorum() (setting string) {
+	conn, err := n.connect()
+	if err != nil {
+		return ""
+	}
+	defer conn.Close(n.t.Context()) //nolint:errcheck // the connection is only read
+	_ = conn.QueryRow(n.t.Context(), "SHOW synchronous_standby_names").Scan(&setting)
+	return setting
 }
 
 func (n *node) connect() (*pgx.Conn, error) {
@@ -160,31 +169,15 @@ func newCluster(t *testing.T, flags ...string) *cluster {
 	return c
 }
 
-// revokeLease revokes the leader's lease, so that the test does not have to wait for it to expire.
-func (c *cluster) revokeLease(endpoints []string) {
-	c.t.Helper()
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints})
-	require.NoError(c.t, err)
-	defer client.Close() //nolint:errcheck // the requests have completed
-	keys, err := record.NewKeys("service", "example")
-	require.NoError(c.t, err)
-	leader, err := client.Get(c.t.Context(), keys.Leader())
-	require.NoError(c.t, err)
-	require.Len(c.t, leader.Kvs, 1)
-	_, err = client.Revoke(c.t.Context(), clientv3.LeaseID(leader.Kvs[0].Lease))
-	require.NoError(c.t, err)
-}
-
-// await waits for a primary that accepts clients and whose recorded quorum contains the given text.
-func (c *cluster) await(recorded string) *node {
+// await waits for a primary that accepts clients and whose synchronous setting contains the given text.
+func (c *cluster) await(setting string) *node {
 	c.t.Helper()
 	var leader *node
 	require.Eventually(c.t, func() bool {
 		for _, n := range c.nodes {
-			if code, role := n.get("/role"); code == http.StatusOK {
-				require.Equal(c.t, "primary\n", role)
+			if n.serves("/primary") {
 				leader = n
-				return strings.Contains(n.report().Quorum, recorded)
+				return strings.Contains(n.quorum(), setting)
 			}
 		}
 		return false
@@ -241,35 +234,36 @@ func (c *cluster) awaitReplica(replica, primary *node) {
 	c.t.Helper()
 	require.NoError(c.t, c.insert(primary, 20))
 	require.Eventually(c.t, func() bool { return replica.hasRows(c.acknowledged) }, waitTimeout, 50*time.Millisecond)
-	require.Eventually(c.t, func() bool { return strings.Count(primary.report().Quorum, ".") == 3 }, waitTimeout, 50*time.Millisecond)
-	require.Eventually(c.t, func() bool { // a new agent needs a step to determine its role
-		code, role := replica.get("/role")
-		return code == http.StatusServiceUnavailable && role == "replica\n"
+	require.Eventually(c.t, func() bool {
+		return !slices.ContainsFunc(c.nodes, func(n *node) bool { return n != primary && !n.serves("/quorum") })
 	}, waitTimeout, 50*time.Millisecond)
+	require.True(c.t, replica.serves("/replica"))
 }
 
 // failOverAndBack kills the primary's host under load, lets it rejoin, and switches over to it
-// under load. No acknowledged row may be lost. The expire function may shorten the wait for the
-// leader lock.
-func (c *cluster) failOverAndBack(store dcs.Store, expire func()) {
+// under load. No acknowledged row may be lost.
+func (c *cluster) failOverAndBack(store dcs.Store) {
 	t := c.t
 	t.Helper()
+	keys, err := record.NewKeys("service", "example")
+	require.NoError(t, err)
 	first := c.await("ANY 1")
 	other := slices.IndexFunc(c.nodes, func(n *node) bool { return n != first })
 	c.awaitReplica(c.nodes[other], first)
+	require.Eventually(t, func() bool {
+		now, err := ha.ReadRecords(t.Context(), store, keys)
+		return err == nil && now.Quorum.Value.Deposable
+	}, waitTimeout, 50*time.Millisecond, "fast failover must become available")
 	c.interrupt(first, first.kill)
-	expire()
 
 	second := c.await("ANY 1")
 	require.NotEqual(t, first.name, second.name)
 	require.True(t, second.hasRows(c.acknowledged), "the failover lost an acknowledged row")
-	code, _ := second.get("/health")
-	require.Equal(t, http.StatusOK, code)
+	_, exported := second.get("/metrics")
+	require.Contains(t, exported, fmt.Sprintf(`pghad_outage_duration_seconds_count{cause="failover",name=%q,scope="example"} 1`, second.name))
 	first.start()
 	c.awaitReplica(first, second)
 
-	keys, err := record.NewKeys("service", "example")
-	require.NoError(t, err)
 	operator, err := admin.NewOperator(admin.OperatorConfig{Store: store, Keys: keys})
 	require.NoError(t, err)
 	c.interrupt(second, func() {
@@ -278,7 +272,7 @@ func (c *cluster) failOverAndBack(store dcs.Store, expire func()) {
 			require.NoError(t, err)
 		}, waitTimeout, 100*time.Millisecond)
 	})
-	require.Eventually(t, func() bool { return first.report().Role == "primary" }, waitTimeout, 50*time.Millisecond)
+	require.Eventually(t, func() bool { return first.serves("/primary") }, waitTimeout, 50*time.Millisecond)
 	require.Same(t, first, c.await("ANY 1"))
 	require.True(t, first.hasRows(c.acknowledged), "the switchover lost an acknowledged row")
 	c.awaitReplica(second, first)
@@ -289,9 +283,9 @@ func TestCluster(t *testing.T) {
 	endpoints := testbed.StartEtcd(t).Endpoints()
 	store, err := etcd.Open(t.Context(), etcd.Config{Endpoints: endpoints})
 	require.NoError(t, err)
-	defer store.Close() //nolint:errcheck // the requests have completed
-	c := newCluster(t, "-etcd", endpoints[0], "-ttl", "1m")
-	c.failOverAndBack(store, func() { c.revokeLease(endpoints) })
+	defer store.Close()                                     //nolint:errcheck // the requests have completed
+	c := newCluster(t, "-etcd", endpoints[0], "-ttl", "5m") // Only a fast failover ends before waitTimeout.
+	c.failOverAndBack(store)
 }
 
 func TestClusterOnZooKeeper(t *testing.T) {
@@ -302,5 +296,5 @@ func TestClusterOnZooKeeper(t *testing.T) {
 	require.NoError(t, err)
 	defer store.Close() //nolint:errcheck // the requests have completed
 	c := newCluster(t, "-zookeeper", address, "-ttl", "20s")
-	c.failOverAndBack(store, func() {})
+	c.failOverAndBack(store)
 }

@@ -42,7 +42,7 @@ type Config struct {
 	// Timeout is the time that each transaction has to finish. Zero selects DefaultTimeout, and a
 	// negative value disables the drain. The whole drain is limited to Timing.ElectionTimeout.
 	Timeout time.Duration
-	// Clients is described at ha.NodeConfig.DrainingClients.
+	// Clients is described at ha.API.DrainingClients.
 	Clients func() (busy, unconfirmed bool)
 	Timing  timing.Timing
 	Clock   clock.Clock

@@ -23,7 +23,7 @@ func (a API) Addresses(host string) (listen, advertise string) {
 	if err != nil {
 		return listen, listen // already validated
 	}
-	if ip := net.ParseIP(at); ip != nil && ip.IsUnspecified() {
+	if ip := net.ParseIP(at); at == "" || ip.IsUnspecified() {
 		at = host
 	}
 	return listen, net.JoinHostPort(at, port)

@@ -255,11 +255,11 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	parts.Store = watched.writes
 	parts.AfterDrain = run.AfterDrain
 	parts.Warmth = warmer.Percent
-	parts.CodedWarnings = func() []pg.Warning {
+	parts.Warnings = func() []pg.Warning {
 		return slices.Concat(warnings.current(), changes.warnings(), run.Warnings(),
 			preflight.ExposureWarnings(changes.current.Load(), a.store, at.Host))
 	}
-	parts.Events = opts.Extensions.events(changes.notifyRecord, peerAPI.publishStatus)
+	parts.Events = opts.Extensions.events(changes.notifyRecord)
 	parts.Effects = start.grace.DelayElections(run.YieldBootstrap(ctx, cfg, start.grace, systemd.effects()))
 	parts.Policy = opts.Extensions.policy(run.Policy(ctx, cfg))
 	node, collector, err := metrics.NewNode(parts)
@@ -281,10 +281,10 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	cluster := &clusterWatch{cfg: cfg, store: store, node: node, logger: logger, storeWarnings: warnings.aboutStore}
 	attached := replace.Node{Node: node, Config: changes.current.Load}
 	if peerAPI != nil {
-		attached.Peers = peerAPI.client
+		attached.Peers = peerAPI.Client
 	}
 	running := run.Attach(attached)
-	err = peerAPI.serve(ctx, node,
+	err = peerAPI.serve(node,
 		hooks.withPooler,
 		changes.withAdmin(node),
 		withMetrics(logger, collector, certificates, cluster),
@@ -341,25 +341,23 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 // nodeConfig returns the settings of the node that do not depend on its components.
 func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 	return ha.NodeConfig{
-		Namespace:       cfg.Namespace,
-		Cluster:         cfg.Cluster,
-		Name:            cfg.Node,
-		Peers:           peerAPI.peers(),
-		DrainingClients: peerAPI.drainingClients,
-		StoreHosts:      storeHosts(cfg),
-		Host:            a.at.Host,
-		Port:            a.at.Port,
-		APIURL:          peerAPI.address(),
-		Place:           statedir.Place(cfg),
-		Timing:          cfg.Timing.HA(),
-		Mode:            quorum.Mode(cfg.Mode),
-		Bootstrap:       setup.MayBootstrap(cfg),
-		SingleNode:      cfg.SingleNode,
-		TrustedNetwork:  true, // Package preflight applies the rule, and trusted_network can change while the node runs.
-		Existing:        cfg.BootstrapFrom == config.FromExisting,
-		Standby:         cfg.BootstrapFrom == config.FromStandby,
-		Version:         a.Version,
-		Logger:          a.Logger,
+		Namespace:      cfg.Namespace,
+		Cluster:        cfg.Cluster,
+		Name:           cfg.Node,
+		API:            peerAPI.forNode(),
+		StoreHosts:     storeHosts(cfg),
+		Host:           a.at.Host,
+		Port:           a.at.Port,
+		Place:          statedir.Place(cfg),
+		Timing:         cfg.Timing.HA(),
+		Mode:           quorum.Mode(cfg.Mode),
+		Bootstrap:      setup.MayBootstrap(cfg),
+		SingleNode:     cfg.SingleNode,
+		TrustedNetwork: true, // Package preflight applies the rule, and trusted_network can change while the node runs.
+		Existing:       cfg.BootstrapFrom == config.FromExisting,
+		Standby:        cfg.BootstrapFrom == config.FromStandby,
+		Version:        a.Version,
+		Logger:         a.Logger,
 	}
 }
 

@@ -72,10 +72,9 @@ func firstRefusal[T any](first, second func(T) string) func(T) string {
 
 // events returns event handlers that call the agent's own handlers first and then those of the
 // embedding program.
-func (e Extensions) events(onConfig func(ha.ConfigInfo), onStatus func(ha.NodeStatus)) ha.Events {
+func (e Extensions) events(onConfig func(ha.ConfigInfo)) ha.Events {
 	events := e.Events
 	events.Config = chain(onConfig, events.Config)
-	events.Status = chain(onStatus, events.Status)
 	return events
 }
 

@@ -4,26 +4,15 @@ import (
 	"log/slog"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/ha/metrics"
 )
 
-// withMetrics adds GET /metrics to the REST API. It serves the given collectors and the process and
-// Go runtime metrics.
-func withMetrics(logger *slog.Logger, node ...prometheus.Collector) func(*api.HandlerConfig) error {
+// withMetrics adds GET /metrics to the REST API.
+func withMetrics(logger *slog.Logger, own ...prometheus.Collector) func(*api.HandlerConfig) error {
 	return func(cfg *api.HandlerConfig) error {
-		registry := prometheus.NewRegistry()
-		process := collectors.NewProcessCollector(collectors.ProcessCollectorOpts{})
-		for _, collector := range append(node, process, collectors.NewGoCollector()) {
-			if err := registry.Register(collector); err != nil {
-				return err
-			}
-		}
-		cfg.Metrics = promhttp.HandlerFor(registry, promhttp.HandlerOpts{
-			ErrorLog: slog.NewLogLogger(logger.Handler(), slog.LevelWarn), ErrorHandling: promhttp.ContinueOnError,
-		})
+		cfg.Metrics = metrics.Handler(logger, own...)
 		return nil
 	}
 }

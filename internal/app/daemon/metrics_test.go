@@ -15,7 +15,7 @@ func TestMetricsAreServed(t *testing.T) {
 	t.Parallel()
 	server := openTestAPI(t, "127.0.0.1")
 	node := prometheus.NewGauge(prometheus.GaugeOpts{Name: "pghad_something"})
-	require.NoError(t, server.serve(t.Context(), follower{}, withMetrics(slog.New(slog.DiscardHandler), node)))
+	require.NoError(t, server.serve(follower{}, withMetrics(slog.New(slog.DiscardHandler), node)))
 
 	response, err := http.Get(server.address() + "/metrics")
 	require.NoError(t, err)

@@ -62,16 +62,16 @@ func TestAPIWithoutConfiguration(t *testing.T) {
 	a, b := openTestAPI(t, "127.0.0.1"), openTestAPI(t, "127.0.0.1")
 	require.Regexp(t, `^http://127\.0\.0\.1:[1-9]\d*$`, a.address())
 	require.NotEqual(t, a.address(), b.address())
-	require.NoError(t, a.serve(t.Context(), follower{}))
-	promise, err := b.peers().AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, promiseRequest())
+	require.NoError(t, a.serve(follower{}))
+	promise, err := b.AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, promiseRequest())
 	require.NoError(t, err)
 	require.True(t, promise.Given)
 
 	none := openTestAPI(t, "10.0.0.11")
 	require.Nil(t, none)
 	require.Empty(t, none.address())
-	require.Nil(t, none.peers(), "must be a nil interface, not a typed nil")
-	require.NoError(t, none.serve(t.Context(), follower{}))
+	require.Nil(t, none.forNode(), "must be a nil interface, not a typed nil")
+	require.NoError(t, none.serve(follower{}))
 }
 
 // TestAPIWithPassword verifies that nodes accept each other's requests only with the same password.
@@ -81,10 +81,10 @@ func TestAPIWithPassword(t *testing.T) {
 	require.NoError(t, os.WriteFile(file, []byte("hunter2\n"), 0o600))
 	a := openTestAPI(t, "127.0.0.1", "PGHAD_API_LISTEN=0.0.0.0:0", "PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD_FILE="+file)
 	require.Regexp(t, `^http://127\.0\.0\.1:[1-9]\d*$`, a.address(), "the wildcard address must not be advertised")
-	require.NoError(t, a.serve(t.Context(), follower{}))
+	require.NoError(t, a.serve(follower{}))
 	ask := func(password string) error {
 		b := openTestAPI(t, "127.0.0.1", "PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=pghad", "PGHAD_API_PASSWORD="+password)
-		_, err := b.peers().AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, promiseRequest())
+		_, err := b.AskPromise(t.Context(), ha.Peer{Name: "a", APIURL: a.address()}, promiseRequest())
 		return err
 	}
 	require.NoError(t, ask("hunter2"))

@@ -10,7 +10,6 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/stores"
@@ -47,8 +46,7 @@ func (r *restAPI) open(ctx context.Context, cfg *config.Config) (_ *peerAPI, err
 	socket := fmt.Sprintln(listen, advertise, cfg.API.IsZero())
 	if l := r.current; l != nil && socket == r.socket {
 		credentials := localnode.CredentialsConfig(cfg, l.host, l.logger)
-		if err := l.credentials.Replace(credentials); err == nil {
-			l.feed = api.NewFeed() // A Feed refers to its handlers.
+		if err := l.Credentials().Replace(credentials); err == nil {
 			return l, nil
 		}
 	}
@@ -80,9 +78,12 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 	node := &idleNode{}
 	node.status.Store(&ha.NodeStatus{Name: cfg.Node, Cluster: cfg.Cluster, Timing: cfg.Timing.HA()})
 	served, err := r.open(ctx, cfg)
+	if served == nil && err == nil {
+		return // The API is disabled.
+	}
 	if err == nil {
 		cluster := &clusterWatch{cfg: cfg, store: r.store, node: node, logger: r.logger}
-		err = served.serve(ctx, node, withExplain(cfg.Namespace, cluster))
+		err = served.serve(node, withExplain(cfg.Namespace, cluster))
 	}
 	if err != nil {
 		r.logger.WarnContext(ctx, "could not serve the REST API during the data replacement", "error", err)
@@ -101,7 +102,7 @@ func (r *restAPI) serveIdle(ctx context.Context, cfg *config.Config) {
 				status.StoreErr = ""
 			}
 			node.status.Store(&status)
-			served.publishStatus(status)
+			served.Publish(status)
 			if timectx.Pause(ctx, recordPollInterval) != nil {
 				return
 			}

@@ -28,7 +28,7 @@ func newWarmer(changes *settings, server bootstrapController, logger *slog.Logge
 		},
 	}
 	if changes.peerAPI != nil {
-		w.Ask = changes.peerAPI.client.Ask
+		w.Ask = changes.peerAPI.Ask
 	}
 	return w
 }

@@ -446,7 +446,7 @@ func (l *peerAPI) restartOnlyKeys(wanted config.API) []string {
 	switch {
 	case l == nil:
 		return []string{"api."}
-	case l.credentials.Encrypted() != (wanted.TLS.CertFile != ""):
+	case l.Credentials().Encrypted() != (wanted.TLS.CertFile != ""):
 		return []string{"api.tls."}
 	}
 	return nil
@@ -460,9 +460,9 @@ func (l *peerAPI) replace(cfg, before *config.Config, refresh bool) error {
 	switch {
 	case l == nil:
 	case !reflect.DeepEqual(cfg.API, before.API):
-		err = l.credentials.Replace(localnode.CredentialsConfig(cfg, l.host, l.logger))
+		err = l.Credentials().Replace(localnode.CredentialsConfig(cfg, l.host, l.logger))
 	case refresh:
-		err = l.credentials.Refresh()
+		err = l.Credentials().Refresh()
 	}
 	if err != nil {
 		return localnode.CredentialsProblem(cfg, err)

@@ -419,16 +419,16 @@ func TestAPICredentialsReload(t *testing.T) {
 	require.NoError(t, l.replace(before, before, true))
 	after := load(t, dir, "PGHAD_API_LISTEN=127.0.0.1:0")
 	require.NoError(t, l.replace(after, before, false))
-	require.False(t, l.credentials.Protected())
+	require.False(t, l.Credentials().Protected())
 	require.NoError(t, l.replace(before, after, false))
-	require.True(t, l.credentials.Protected())
+	require.True(t, l.Credentials().Protected())
 
 	file := filepath.Join(dir, "password")
 	require.NoError(t, os.WriteFile(file, []byte("two\n"), 0o600))
 	withFile := load(t, dir, "PGHAD_API_LISTEN=127.0.0.1:0", "PGHAD_API_USERNAME=u", "PGHAD_API_PASSWORD_FILE="+file)
 	require.NoError(t, os.WriteFile(file, []byte("two\nlines\n"), 0o600))
 	require.ErrorContains(t, l.replace(withFile, before, false), "PGHAD_API_PASSWORD_FILE: api.password_file: "+file+" must contain exactly one line")
-	require.True(t, l.credentials.Protected(), "the old credentials must remain in effect")
+	require.True(t, l.Credentials().Protected(), "the old credentials must remain in effect")
 }
 
 func withoutHashes(state *record.ConfigState) *record.ConfigState {

@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net"
 	"slices"
-	"strconv"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -22,48 +21,45 @@ import (
 // operator can update the other nodes.
 const passwordOverlap = 10 * time.Minute
 
-// APIListener is the bound socket of a node's REST API. The caller of ListenAPI must close Server
-// and Credentials.
-type APIListener struct {
-	Credentials *api.Credentials
-	Server      *api.Server
-	Advertise   string // host:port
-}
-
-// ListenAPI loads the credentials and binds the listen address, so that errors are detected
+// OpenAPI loads the credentials and binds the listen address, so that errors are detected
 // before anything is changed. The host argument is PostgreSQL's advertised host. Errors are of type
 // *config.Error.
 //
 // If the api section is not configured and the host is a loopback address, the API listens on a
 // free port, which the other nodes learn from the store. For any other host the API stays disabled
 // and the result is nil, because without authentication anyone could keep this node from voting.
-func ListenAPI(ctx context.Context, cfg *config.Config, host string, logger *slog.Logger) (*APIListener, error) {
-	listen, advertise := cfg.API.Addresses(host)
-	if cfg.API.IsZero() {
-		if !IsLoopback(ctx, host) {
-			return nil, nil //nolint:nilnil // the API is disabled
-		}
-		listen = net.JoinHostPort(host, "0")
-		advertise = listen
+func OpenAPI(ctx context.Context, cfg *config.Config, host string, logger *slog.Logger) (*api.Service, error) {
+	if cfg.API.IsZero() && !IsLoopback(ctx, host) {
+		return nil, nil //nolint:nilnil // the API is disabled
 	}
-	credentials, err := OpenCredentials(cfg, advertise, logger)
+	listen, advertise := APIAddresses(cfg, host)
+	// This tells the problems of the credentials from those of the address.
+	credentials, err := OpenCredentials(cfg, advertise, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, err
 	}
-	server, err := api.Listen(ctx, api.ServerConfig{
-		Address:     listen,
-		Credentials: credentials,
+	credentials.Close()
+	service, err := api.Open(ctx, api.Config{
+		Listen:      listen,
+		Advertise:   advertise,
+		Credentials: CredentialsConfig(cfg, HostOf(advertise), logger),
 		MaxWatchers: maxWatchers(),
+		Timing:      cfg.Timing.HA(),
 		Logger:      logger,
 	})
 	if err != nil {
-		credentials.Close()
 		return nil, listenProblem(cfg, listen, err)
 	}
-	if at, port, err := net.SplitHostPort(advertise); err == nil && port == "0" {
-		advertise = net.JoinHostPort(at, strconv.Itoa(server.Addr().Port))
+	return service, nil
+}
+
+// APIAddresses returns the addresses of the API that [OpenAPI] opens.
+func APIAddresses(cfg *config.Config, host string) (listen, advertise string) {
+	if cfg.API.IsZero() {
+		free := net.JoinHostPort(host, "0")
+		return free, free
 	}
-	return &APIListener{Credentials: credentials, Server: server, Advertise: advertise}, nil
+	return cfg.API.Addresses(host)
 }
 
 // maxWatchers returns the number of watching clients that the API accepts. They may use at most

@@ -21,7 +21,7 @@ import (
 // unnoticed. A rejected request is an error; an unreachable node is only a warning.
 func checkPeers(ctx context.Context, cfg *config.Config, host string, store dcs.Store, logger *slog.Logger) (warnings []config.Problem, err error) {
 	if cfg.API.IsZero() && !localnode.IsLoopback(ctx, host) {
-		return nil, nil // The API is disabled; see localnode.ListenAPI and apiWarnings.
+		return nil, nil // The API is disabled; see localnode.OpenAPI and apiWarnings.
 	}
 	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
 	if err != nil {

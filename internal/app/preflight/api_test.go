@@ -9,7 +9,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
@@ -28,23 +27,11 @@ func (idleNode) Status() ha.NodeStatus { return ha.NodeStatus{Name: "b"} }
 // serveAPI serves the REST API of another node until the test ends, and returns its URL.
 func serveAPI(t *testing.T, cfg *config.Config) string {
 	t.Helper()
-	listener, err := localnode.ListenAPI(t.Context(), cfg, "127.0.0.1", quiet)
+	service, err := localnode.OpenAPI(t.Context(), cfg, "127.0.0.1", quiet)
 	require.NoError(t, err)
-	handler, err := api.NewHandler(api.HandlerConfig{
-		Promiser:    idleNode{},
-		Health:      api.NodeHealth(idleNode{}),
-		Credentials: listener.Credentials,
-		Logger:      quiet,
-	})
-	require.NoError(t, err)
-	ended := make(chan error, 1)
-	go func() { ended <- listener.Server.Serve(handler) }()
-	t.Cleanup(func() {
-		require.NoError(t, listener.Server.Close(context.WithoutCancel(t.Context())))
-		require.NoError(t, <-ended)
-		listener.Credentials.Close()
-	})
-	return api.URL(listener.Advertise, false)
+	t.Cleanup(service.Close)
+	require.NoError(t, service.Serve(idleNode{}))
+	return service.URL()
 }
 
 // TestCheckPeers verifies that a wrong API password is detected early, and not only when the nodes

@@ -256,13 +256,11 @@ func (in *inspection) openAPI(ctx context.Context) error {
 	if err != nil || runs || in.stored.agent {
 		return err
 	}
-	listener, err := localnode.ListenAPI(ctx, in.cfg, in.at.Host, in.logger)
-	if listener == nil {
-		return err
+	service, err := localnode.OpenAPI(ctx, in.cfg, in.at.Host, in.logger)
+	if service != nil {
+		service.Close()
 	}
-	_ = listener.Server.Close(ctx) // It has served nothing.
-	listener.Credentials.Close()
-	return nil
+	return err
 }
 
 // keyedAddress is a listen address and the configuration key that sets it.
