@@ -200,7 +200,7 @@ linters:
         linters: [forbidigo]
         text: "clock rule"
       # Tests run in a synctest bubble, where the time package uses a fake clock.
-      - path: (_test\.go$|^(dcs/dcstest|dcs/sim|internal/test/simworld|pg/pgtest|ha/hatest)/)
+      - path: (_test\.go$|^(dcs/dcstest|dcs/sim|internal/test/simworld|pg/pgtest|internal/pgmodel|ha/hatest)/)
         linters: [forbidigo]
         text: "(clock rule|test rule)"
       # Programs may print, using the writers that they get from main.
@@ -240,7 +240,7 @@ linters:
         linters: [staticcheck]
         text: "SA1004"
       # The conformance suites and test clusters are test code outside _test.go files.
-      - path: ^(dcs/dcstest|pg/pgtest|ha/hatest|internal/test/testbed|internal/test/workload)/
+      - path: ^(dcs/dcstest|pg/pgtest|internal/pgmodel|ha/hatest|internal/test/testbed|internal/test/workload)/
         linters: [dupl]
 
 formatters:

@@ -17,8 +17,8 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // looper is a node whose loop the test runs by hand.
@@ -163,10 +163,10 @@ func (c *instances) requirePrimary(name string, members int) {
 	require.Equal(c.t, name, records.Leader.Holder)
 	require.Len(c.t, records.Quorum.Value.Members, members)
 	require.Equal(c.t, 1, records.Quorum.Value.K)
-	require.Equal(c.t, pgtest.Acked, c.insert(name, "at "+c.Clock.Now().String()).Outcome)
+	require.Equal(c.t, pgmodel.Acked, c.insert(name, "at "+c.Clock.Now().String()).Outcome)
 }
 
-func (c *instances) insert(primary, row string) pgtest.Commit {
+func (c *instances) insert(primary, row string) pgmodel.Commit {
 	session := must(c.Servers.Connect("client", primary))
 	defer session.Close()
 	check(session.Begin())
@@ -209,7 +209,7 @@ func (c *instances) diverge() {
 	for _, name := range []string{"b", "c"} {
 		check(c.Node(name).Postgres.Fence(c.t.Context()))
 	}
-	require.NotEqual(c.t, pgtest.Acked, c.insert("a", "unacknowledged").Outcome)
+	require.NotEqual(c.t, pgmodel.Acked, c.insert("a", "unacknowledged").Outcome)
 	c.observe(c.a, role.Lead)
 	require.NoError(c.t, c.call(func(ctx context.Context) error { return c.a.StepDown(ctx, "test") }))
 	c.run(20 * time.Second)

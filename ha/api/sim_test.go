@@ -20,9 +20,9 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // simulated is a simulated cluster of three nodes, each with a Handler.
@@ -45,7 +45,7 @@ func simulate(t *testing.T, drive func(*simulated)) {
 	keys, err := record.NewKeys("service", "sim")
 	require.NoError(t, err)
 	s := &simulated{t: t, keys: keys, handlers: map[string]*api.Handler{}, nodes: map[string]*ha.Node{}}
-	cfg := hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c"}, Postgres: &pgtest.Config{}, Agent: s.agent}
+	cfg := hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c"}, Postgres: &pgmodel.Config{}, Agent: s.agent}
 	hatest.Run(t, cfg, func(w *hatest.World) {
 		s.World = w
 		w.Start()

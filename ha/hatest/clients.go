@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/pghad/pghad/pg/pgtest"
+	"github.com/pghad/pghad/internal/pgmodel"
 )
 
 // client inserts rows with unique IDs. Like a real client, it finds the primary by trying each
@@ -14,9 +14,9 @@ type client struct {
 	sim     *simulation
 	name    string
 	pinned  string
-	level   pgtest.Level // synchronous_commit; empty for the server's default
-	host    string       // the host of the current session
-	session *pgtest.Session
+	level   pgmodel.Level // synchronous_commit; empty for the server's default
+	host    string        // the host of the current session
+	session *pgmodel.Session
 	next    int // index of the next server to try
 	count   int
 	asked   time.Duration // when the pending commit was sent; valid while waits is true
@@ -29,12 +29,12 @@ const clientTimeout = 10 * time.Second
 
 // levels are the synchronous_commit values of the clients in Plan.Careless: two below "on" and one
 // above.
-var levels = []pgtest.Level{pgtest.LevelLocal, pgtest.LevelRemoteWrite, pgtest.LevelRemoteApply}
+var levels = []pgmodel.Level{pgmodel.LevelLocal, pgmodel.LevelRemoteWrite, pgmodel.LevelRemoteApply}
 
 // promised reports whether the durability guarantee covers a commit. A client that lowers
 // synchronous_commit gives up the guarantee for that commit only.
-func promised(row pgtest.Commit) bool {
-	return row.Level != pgtest.LevelLocal && row.Level != pgtest.LevelRemoteWrite
+func promised(row pgmodel.Commit) bool {
+	return row.Level != pgmodel.LevelLocal && row.Level != pgmodel.LevelRemoteWrite
 }
 
 func (s *simulation) startClients() {

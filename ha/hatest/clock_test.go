@@ -10,8 +10,8 @@ import (
 
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // runTimer runs an agent that sleeps for ten seconds on its own clock. It returns the true time at
@@ -90,7 +90,7 @@ func TestCanceledEffectIsNotApplied(t *testing.T) {
 	t.Parallel()
 	var output strings.Builder
 	cfg := hatest.Config{
-		Hosts: []string{"a"}, Postgres: &pgtest.Config{}, SlowDown: 1000, Transcript: &output,
+		Hosts: []string{"a"}, Postgres: &pgmodel.Config{}, SlowDown: 1000, Transcript: &output,
 		Agent: func(ctx context.Context, env hatest.Env) error {
 			asked, cancel := context.WithCancel(ctx)
 			defer cancel()

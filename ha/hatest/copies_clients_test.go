@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/pg/pgtest"
+	"github.com/pghad/pghad/internal/pgmodel"
 )
 
 // uniformRowID is the ID of every row with copiesPlan.UniformRows. The model derives the length of
@@ -15,7 +15,7 @@ const uniformRowID = "order"
 // startClient starts a client that inserts rows on one host whenever its server accepts them.
 func (c *copies) startClient(n *siteNode) {
 	var (
-		session *pgtest.Session
+		session *pgmodel.Session
 		count   uint64
 		insert  func()
 	)
@@ -42,7 +42,7 @@ func (c *copies) startClient(n *siteNode) {
 }
 
 // recordAcknowledgment protects an acknowledged commit and credits it to its cluster.
-func (c *copies) recordAcknowledgment(e pgtest.Event) {
+func (c *copies) recordAcknowledgment(e pgmodel.Event) {
 	if e.Action != "acknowledge" {
 		return
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // siteNode is a host with the configuration of its agent, and with the oracles' facts about it.
@@ -57,7 +57,7 @@ type heldSample struct {
 	lsn pg.LSN
 }
 
-func (n *siteNode) server() pgtest.Server { return n.world.servers.cluster.Server(n.name) }
+func (n *siteNode) server() pgmodel.Server { return n.world.servers.cluster.Server(n.name) }
 
 // heldBefore returns the end of the node's WAL at the given time before now.
 func (n *siteNode) heldBefore(age time.Duration) pg.LSN {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // The WAL sizes are scaled down to the clients' write rate, which is about 500 bytes per second.
@@ -41,17 +41,17 @@ type copies struct {
 	world    *world
 	plan     *copiesPlan
 	timing   ha.Timing
-	cluster  *pgtest.Cluster
+	cluster  *pgmodel.Cluster
 	sites    [2]*site
 	nodes    []*siteNode // of both clusters, and the spare host
 	spare    *siteNode
 	lastCopy *lastCopyOracle
 
-	sameOrigin bool                     // the second cluster was created with the first one's state files
-	misadopted bool                     // the standalone server was adopted with the second cluster's store
-	backup     *pgtest.Image            // the data that the step "backup" saved
-	waiting    map[string]pgtest.Commit // commits in progress, by session
-	released   map[*ackedCommit]bool    // commits that an operator agreed to lose
+	sameOrigin bool                      // the second cluster was created with the first one's state files
+	misadopted bool                      // the standalone server was adopted with the second cluster's store
+	backup     *pgmodel.Image            // the data that the step "backup" saved
+	waiting    map[string]pgmodel.Commit // commits in progress, by session
+	released   map[*ackedCommit]bool     // commits that an operator agreed to lose
 	result     copiesResult
 }
 
@@ -59,12 +59,12 @@ type copies struct {
 func simulateCopies(t *testing.T, plan *copiesPlan, transcript io.Writer) copiesResult {
 	t.Helper()
 	c := &copies{
-		plan: plan, timing: ha.Timing{}.Defaults(), waiting: map[string]pgtest.Commit{}, released: map[*ackedCommit]bool{},
+		plan: plan, timing: ha.Timing{}.Defaults(), waiting: map[string]pgmodel.Commit{}, released: map[*ackedCommit]bool{},
 		result: copiesResult{Reached: map[string]int{}},
 	}
 	cfg := Config{
 		Seed: plan.Seed, Hosts: slices.Concat(siteHosts[0][:plan.Nodes[0]], siteHosts[1][:plan.Nodes[1]], []string{spareHost}),
-		Agent: c.runAgent, Postgres: &pgtest.Config{SegmentSize: copiesSegmentSize, WALKeep: copiesWALKeep},
+		Agent: c.runAgent, Postgres: &pgmodel.Config{SegmentSize: copiesSegmentSize, WALKeep: copiesWALKeep},
 		Transcript: transcript, careful: transcript != nil,
 	}
 	run(t, cfg, func(w *world) error {

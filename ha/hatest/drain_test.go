@@ -12,9 +12,9 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // busyServer always reports an open transaction, so that every drain runs to its timeout.
@@ -77,7 +77,7 @@ func runDrain(t *testing.T, host string, timeout time.Duration, stop plannedStop
 		})
 		return node.Run(ctx)
 	}
-	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c"}, Agent: agent, Postgres: &pgtest.Config{}}, func(w *hatest.World) {
+	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c"}, Agent: agent, Postgres: &pgmodel.Config{}}, func(w *hatest.World) {
 		w.Start("a", "b", "c")
 		require.True(t, w.RunUntil(2*time.Minute, func() bool { return status().Leaving }), "the stop must be announced")
 		test(w, status)
@@ -126,7 +126,7 @@ func TestDemotionDrains(t *testing.T) {
 		env.Postgres = busyServer{env.Postgres}
 		return siteAgent(ctx, env)
 	}
-	hatest.Run(t, hatest.Config{Seed: 1, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgtest.Config{}, Agent: agent}, func(w *hatest.World) {
+	hatest.Run(t, hatest.Config{Seed: 1, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgmodel.Config{}, Agent: agent}, func(w *hatest.World) {
 		s := &sites{World: w, t: t}
 		s.Start()
 		s.awaitFollowing(far, near)

@@ -13,9 +13,9 @@ import (
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // TestDuplicateNode runs host d with an unchanged copy of c's configuration. The duplicate must
@@ -23,7 +23,7 @@ import (
 // must stay passive when it returns.
 func TestDuplicateNode(t *testing.T) {
 	keys, agent := withDuplicate(t, "c", quorum.ModeQuorum)
-	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgtest.Config{}}, func(w *hatest.World) {
+	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgmodel.Config{}}, func(w *hatest.World) {
 		read := func() stored.Cluster {
 			now, err := ha.ReadRecords(t.Context(), w.Store(), keys)
 			require.NoError(t, err)
@@ -78,7 +78,7 @@ func TestDuplicateNode(t *testing.T) {
 // election could create a second primary.
 func TestDuplicateNodeInMaintenance(t *testing.T) {
 	keys, agent := withDuplicate(t, "a", quorum.ModeAsync)
-	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgtest.Config{}}, func(w *hatest.World) {
+	hatest.Run(t, hatest.Config{Seed: 1, Hosts: []string{"a", "b", "c", "d"}, Agent: agent, Postgres: &pgmodel.Config{}}, func(w *hatest.World) {
 		read := func() stored.Cluster {
 			now, err := ha.ReadRecords(t.Context(), w.Store(), keys)
 			require.NoError(t, err)

@@ -15,9 +15,9 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // FixtureConfig selects the initial state of a [Fixture]. The zero value is a healthy cluster with
@@ -43,9 +43,9 @@ type FixtureConfig struct {
 type Fixture struct {
 	Clock   *clock.Mock
 	Store   *memory.Cluster
-	Servers *pgtest.Cluster // for injecting faults and running client sessions
-	Keys    record.Keys     // of the cluster "fixture" in the namespace "service"
-	Office  ha.Office       // the leadership of the initial primary
+	Servers *pgmodel.Cluster // for injecting faults and running client sessions
+	Keys    record.Keys      // of the cluster "fixture" in the namespace "service"
+	Office  ha.Office        // the leadership of the initial primary
 
 	nodes []*FixtureNode
 }
@@ -57,7 +57,7 @@ type FixtureNode struct {
 	Member   quorum.Member
 	Store    dcs.Store
 	Locker   *lock.Locker
-	Postgres *pgtest.Controller
+	Postgres *pgmodel.Controller
 	Memory   *localstate.Memory
 	// MemberLock announces that a replica is streaming and may be a quorum member. It is nil on the
 	// initial primary.
@@ -79,11 +79,11 @@ func NewFixture(cfg FixtureConfig) *Fixture {
 	if len(cfg.Nodes) == 0 {
 		cfg.Nodes = []string{"a", "b", "c"}
 	}
-	var servers pgtest.Config
+	var servers pgmodel.Config
 	for _, name := range cfg.Nodes {
-		servers.Nodes = append(servers.Nodes, pgtest.Node{Name: name})
+		servers.Nodes = append(servers.Nodes, pgmodel.Node{Name: name})
 	}
-	f := &Fixture{Clock: clock.NewMock(), Servers: orPanic(pgtest.New(servers)), Keys: orPanic(record.NewKeys("service", "fixture"))}
+	f := &Fixture{Clock: clock.NewMock(), Servers: orPanic(pgmodel.New(servers)), Keys: orPanic(record.NewKeys("service", "fixture"))}
 	f.Store = memory.New(memory.Config{Clock: f.Clock})
 	for _, name := range cfg.Nodes {
 		f.nodes = append(f.nodes, f.newNode(name))
@@ -124,7 +124,7 @@ func (f *Fixture) newNode(name string) *FixtureNode {
 	n := &FixtureNode{
 		Name:     name,
 		Store:    f.Store.Client(name),
-		Postgres: orPanic(f.Servers.Controller(name, &pgtest.Driver{Cluster: f.Servers})),
+		Postgres: orPanic(f.Servers.Controller(name, &pgmodel.Driver{Cluster: f.Servers})),
 		Memory:   orPanic(localstate.OpenMemory(NewDisk())),
 	}
 	n.Locker = orPanic(lock.NewLocker(lock.LockerConfig{Store: n.Store, Clock: f.Clock}))

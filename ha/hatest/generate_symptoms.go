@@ -4,7 +4,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/pghad/pghad/pg/pgtest"
+	"github.com/pghad/pghad/internal/pgmodel"
 )
 
 // drawSymptoms breaks the startup or login path of the primary, of one replica or of all servers in
@@ -17,7 +17,7 @@ func drawSymptoms(p *Plan, r *rand.Rand) {
 	for range 1 + r.IntN(2) {
 		at := max(warmUp, pick(r, p.Incidents...).At-logUniform(r, 50*time.Millisecond, 20*time.Second)).Round(time.Millisecond)
 		lasts := pick(r, long(p, r), 2*p.progressBound()).Round(time.Millisecond)
-		symptom := pick(r, pgtest.SessionsFail, pgtest.SessionsHang, pgtest.NoStart, pgtest.NoOpen)
+		symptom := pick(r, pgmodel.SessionsFail, pgmodel.SessionsHang, pgmodel.NoStart, pgmodel.NoOpen)
 		nodes := pick(r, []string{"leader"}, []string{"replica1"}, p.nodeNames())
 		for _, node := range nodes {
 			p.Incidents = append(p.Incidents, Incident{At: at, Verb: "symptom", Args: []string{node, string(symptom)}, For: lasts})

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // guard models pghad-guard, the watchdog process on one host. It tracks the server's write deadline
@@ -140,7 +140,7 @@ func (g *guard) launches() error {
 	return err
 }
 
-func (g *guard) server() pgtest.Server { return g.host.world.servers.cluster.Server(g.host.name) }
+func (g *guard) server() pgmodel.Server { return g.host.world.servers.cluster.Server(g.host.name) }
 
 // setDeadline handles the agent's request. It runs on the driver goroutine.
 func (g *guard) setDeadline(left time.Duration) error {

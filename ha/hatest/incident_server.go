@@ -4,8 +4,8 @@ import (
 	"context"
 	"strconv"
 
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // impostor connects a WAL receiver to the primary under a node's name. Its acknowledgments do not
@@ -63,9 +63,9 @@ func (s *simulation) savepoints(h *host) (undo func()) {
 	return func() { s.servers.touch(); end() }
 }
 
-// symptom gives a server a pgtest.Symptom.
+// symptom gives a server a pgmodel.Symptom.
 func (s *simulation) symptom(i Incident, h *host) (undo func()) {
-	cure, err := s.servers.cluster.Afflict(h.name, pgtest.Symptom(i.Args[1]))
+	cure, err := s.servers.cluster.Afflict(h.name, pgmodel.Symptom(i.Args[1]))
 	if err != nil {
 		return nil
 	}

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/test/simworld"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // kind defines one incident verb. To add a verb, add an entry to kinds.
@@ -54,7 +54,7 @@ func onCluster(do func(*simulation) func()) func(*simulation, Incident, *host) f
 }
 
 // onServer adapts a pair of functions that act on a host's server. The undo function may be nil.
-func onServer(do, undo func(*pgtest.Cluster, string) error) func(*simulation, Incident, *host) func() {
+func onServer(do, undo func(*pgmodel.Cluster, string) error) func(*simulation, Incident, *host) func() {
 	return func(s *simulation, _ Incident, h *host) func() {
 		if do(s.servers.cluster, h.name) != nil {
 			return nil
@@ -145,15 +145,15 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"dcs-freeze-leader": {begin: (*simulation).stallForElection},
 
 		// Servers and their individual processes.
-		"kill-server":     {args: 1, lasts: untracked, impact: unimpaired, begin: onServer((*pgtest.Cluster).KillPostmaster, nil)},
-		"kill-backend":    {args: 1, lasts: untracked, impact: unimpaired, begin: onServer((*pgtest.Cluster).KillBackend, nil)},
-		"kill-process":    {args: 2, lasts: untracked, impact: unimpaired, begin: onServer((*pgtest.Cluster).KillBackend, nil)}, // the postmaster terminates the others
+		"kill-server":     {args: 1, lasts: untracked, impact: unimpaired, begin: onServer((*pgmodel.Cluster).KillPostmaster, nil)},
+		"kill-backend":    {args: 1, lasts: untracked, impact: unimpaired, begin: onServer((*pgmodel.Cluster).KillBackend, nil)},
+		"kill-process":    {args: 2, lasts: untracked, impact: unimpaired, begin: onServer((*pgmodel.Cluster).KillBackend, nil)}, // the postmaster terminates the others
 		"freeze":          {args: 2, begin: (*simulation).freeze},
 		"freeze-commit":   {args: 1, begin: onHost((*simulation).freezeCommit)},
 		"cancel":          {args: 1, lasts: untracked, impact: unimpaired, begin: onHost((*simulation).cancel)},
 		"hang":            {args: 2, lasts: momentary, begin: (*simulation).hang},
 		"fail":            {args: 2, begin: (*simulation).fail}, // see impair
-		"pause-replay":    {args: 1, begin: onServer((*pgtest.Cluster).PauseReplay, (*pgtest.Cluster).ResumeReplay)},
+		"pause-replay":    {args: 1, begin: onServer((*pgmodel.Cluster).PauseReplay, (*pgmodel.Cluster).ResumeReplay)},
 		"hold-replay":     {args: 1, impact: unimpaired, begin: onHost((*simulation).holdReplay)},
 		"promote-by-hand": {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).promoteByHand)},
 		"load":            {args: 2, lasts: momentary, impact: unimpaired, begin: (*simulation).load},
@@ -164,7 +164,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"empty-setting":   {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).emptySetting)},
 		"impostor":        {args: 1, impact: unimpaired, begin: onHost((*simulation).impostor)},
 		"receiver":        {args: 2, impact: unimpaired, begin: (*simulation).receiver},
-		"forget":          {args: 1, lasts: momentary, impact: unimpaired, begin: onServer((*pgtest.Cluster).ForgetConnections, nil)},
+		"forget":          {args: 1, lasts: momentary, impact: unimpaired, begin: onServer((*pgmodel.Cluster).ForgetConnections, nil)},
 
 		// Disks.
 		"lose-disk":     {args: 1, begin: func(s *simulation, _ Incident, h *host) func() { return s.loseDisk(h, true) }},
@@ -175,7 +175,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"lose-history":  {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).loseHistory)},
 		"damage":        {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).damage)},
 		"recycle":       {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).recycle)},
-		"fill-disk":     {args: 1, impact: unimpaired, begin: onServer((*pgtest.Cluster).FillDisk, (*pgtest.Cluster).FreeDisk)},
+		"fill-disk":     {args: 1, impact: unimpaired, begin: onServer((*pgmodel.Cluster).FillDisk, (*pgmodel.Cluster).FreeDisk)},
 		"readonly-disk": {args: 2, begin: (*simulation).readOnlyDisk},
 		"slow-disk":     {args: 2, begin: genericFault},
 

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // largeOperations lists what the incident "large NODE OPERATION DURATION" can prolong. Unlike a hung
@@ -36,7 +36,7 @@ func (s *simulation) large(i Incident, h *host) (undo func()) {
 }
 
 // operationOf returns the entry of largeOperations that an event completes, or "".
-func (s *servers) operationOf(e pgtest.Event, h *host) string {
+func (s *servers) operationOf(e pgmodel.Event, h *host) string {
 	server := s.cluster.Server(e.Node)
 	switch e.Process + "/" + e.Action {
 	case "startup/consistent":

@@ -11,9 +11,9 @@ import (
 
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // TestStandbyClusterFollowsLimits switches over to a node with a higher limit, and verifies that every
@@ -25,7 +25,7 @@ func TestStandbyClusterFollowsLimits(t *testing.T) {
 	for _, version := range []int{130023, 150018} {
 		t.Run(strconv.Itoa(version), func(t *testing.T) {
 			t.Parallel()
-			cfg := hatest.Config{Seed: 1, Hosts: hosts, Postgres: &pgtest.Config{Version: version}, Agent: siteAgent}
+			cfg := hatest.Config{Seed: 1, Hosts: hosts, Postgres: &pgmodel.Config{Version: version}, Agent: siteAgent}
 			hatest.Run(t, cfg, func(w *hatest.World) {
 				require.NoError(t, w.Cluster().SetLimit("b", 1))
 				s := &sites{World: w, t: t}

@@ -9,9 +9,9 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/leasing"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // The rules that the oracles enforce. Oracles inspect the model and the store, never the agents.
@@ -44,10 +44,10 @@ type oracle struct {
 	read     []string // keys of the records that the oracles use
 	votes    string   // key prefix of the votes
 
-	acked    []pgtest.Commit
-	missing  []pgtest.Commit // acknowledged commits that a later primary lacked
-	careless []pgtest.Commit // acknowledged commits that the guarantee does not cover
-	top      pgtest.Commit   // the last acknowledged commit on the newest timeline
+	acked    []pgmodel.Commit
+	missing  []pgmodel.Commit // acknowledged commits that a later primary lacked
+	careless []pgmodel.Commit // acknowledged commits that the guarantee does not cover
+	top      pgmodel.Commit   // the last acknowledged commit on the newest timeline
 	promoted map[pg.Timeline]string
 	reserved map[pg.Timeline]quorum.Mode // the replication mode when each timeline was reserved
 	// reservedBy maps each timeline to the node that reserved it. A restored store may have lost
@@ -56,9 +56,9 @@ type oracle struct {
 	primary      string        // the most recently promoted node
 	life         quorum.Member // its incarnation at that time
 	newest       pg.Timeline
-	whole        pg.Timeline              // the last timeline whose primary was checked for all acknowledged commits
-	dirty        bool                     // whether check must run again
-	rows         map[string]pgtest.Commit // commits in progress, by session
+	whole        pg.Timeline               // the last timeline whose primary was checked for all acknowledged commits
+	dirty        bool                      // whether check must run again
+	rows         map[string]pgmodel.Commit // commits in progress, by session
 	healthySince time.Duration
 	lastPoll     time.Duration
 
@@ -81,9 +81,9 @@ type oracle struct {
 	left     map[string]time.Duration // when each member record was deleted; only tracked with duplicates
 	tookName map[string]bool          // whether a duplicate node was the last to write each member record
 
-	elections map[uint64]electionFacts            // by term
-	erased    map[pgtest.RecordID][]quorum.Member // the copies from which a disk fault removed each WAL record
-	stale     map[string]bool                     // commits acknowledged by the leader of a restored store, by ID
+	elections map[uint64]electionFacts             // by term
+	erased    map[pgmodel.RecordID][]quorum.Member // the copies from which a disk fault removed each WAL record
+	stale     map[string]bool                      // commits acknowledged by the leader of a restored store, by ID
 
 	// State for expectations.
 	lastAck       time.Duration // time of the last acknowledgment, or zero
@@ -92,20 +92,20 @@ type oracle struct {
 	copied        map[string]bool        // nodes that have received their initial data
 	staleResume   map[string]staleResume // nodes that resumed leadership after their server had stopped
 	rebuilds      int
-	counts        map[tally]int            // other counters for expectations
-	byHand        map[string]bool          // nodes that were promoted manually and not restarted since
-	staleLeader   map[string]bool          // nodes that became leader under a stale store; see oracle.unelected
-	impostors     map[string]int           // by server, the number of receivers that impersonate members
-	emptied       map[string]bool          // servers whose synchronous_standby_names was cleared manually
-	startedByHand string                   // the node whose server was started last, if an operator started it
-	unchecked     bool                     // an operator has started a primary whose WAL was damaged
-	erasedLate    map[pgtest.RecordID]bool // records that a node lost while its server was being started as a primary
-	clean         string                   // the node that handed over, if no fault occurred around that time
-	freed         map[string]time.Duration // when each member was released from its promise for a term
-	deposed       time.Duration            // when a fast failover last deposed a leader
-	faults        int                      // number of active faults
-	lastFault     time.Duration            // when a fault last started or ended
-	promotedAt    time.Duration            // when the last promotion finished
+	counts        map[tally]int             // other counters for expectations
+	byHand        map[string]bool           // nodes that were promoted manually and not restarted since
+	staleLeader   map[string]bool           // nodes that became leader under a stale store; see oracle.unelected
+	impostors     map[string]int            // by server, the number of receivers that impersonate members
+	emptied       map[string]bool           // servers whose synchronous_standby_names was cleared manually
+	startedByHand string                    // the node whose server was started last, if an operator started it
+	unchecked     bool                      // an operator has started a primary whose WAL was damaged
+	erasedLate    map[pgmodel.RecordID]bool // records that a node lost while its server was being started as a primary
+	clean         string                    // the node that handed over, if no fault occurred around that time
+	freed         map[string]time.Duration  // when each member was released from its promise for a term
+	deposed       time.Duration             // when a fast failover last deposed a leader
+	faults        int                       // number of active faults
+	lastFault     time.Duration             // when a fault last started or ended
+	promotedAt    time.Duration             // when the last promotion finished
 
 	// knowsOfLostTerms is true once an operator has indicated that the records may lack terms. Even a
 	// leader under a stale store must then avoid the timelines of those terms.
@@ -120,15 +120,15 @@ type staleResume struct {
 
 func (o *oracle) init(s *simulation) {
 	o.sim, o.healthySince, o.lastPoll = s, -1, -1
-	o.promoted, o.reserved, o.rows = map[pg.Timeline]string{}, map[pg.Timeline]quorum.Mode{}, map[string]pgtest.Commit{}
+	o.promoted, o.reserved, o.rows = map[pg.Timeline]string{}, map[pg.Timeline]quorum.Mode{}, map[string]pgmodel.Commit{}
 	o.confirmed, o.copied, o.staleResume = map[string]bool{}, map[string]bool{}, map[string]staleResume{}
 	o.counts, o.byHand, o.staleLeader = map[tally]int{}, map[string]bool{}, map[string]bool{}
 	o.appeared, o.freed = map[string]time.Duration{}, map[string]time.Duration{}
 	o.left, o.tookName, o.reservedBy = map[string]time.Duration{}, map[string]bool{}, map[pg.Timeline]string{}
 	o.impostors, o.emptied = map[string]int{}, map[string]bool{}
 	o.gates, o.seen, o.delivered = map[string]uint64{}, map[string]bool{}, map[string]bool{}
-	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgtest.RecordID][]quorum.Member{}, map[string]bool{}
-	o.erasedLate, o.fewReplicas = map[pgtest.RecordID]bool{}, map[string]bool{}
+	o.elections, o.erased, o.stale = map[uint64]electionFacts{}, map[pgmodel.RecordID][]quorum.Member{}, map[string]bool{}
+	o.erasedLate, o.fewReplicas = map[pgmodel.RecordID]bool{}, map[string]bool{}
 	o.mayCommitAlone = map[string]bool{}
 	o.useKeys()
 	s.world.OnCommit = append(s.world.OnCommit, s.detectCluster()) // must run before the oracles' hooks
@@ -146,7 +146,7 @@ func (o *oracle) useKeys() {
 }
 
 // fired is called after every server event.
-func (o *oracle) fired(e pgtest.Event) {
+func (o *oracle) fired(e pgmodel.Event) {
 	switch e.Action {
 	case "receive": // can overwrite WAL that no other node has received
 		o.dirty = true
@@ -174,7 +174,7 @@ func (o *oracle) fired(e pgtest.Event) {
 // acknowledged records an acknowledged commit. If a newer primary exists, that primary must have
 // the commit too, unless it has since lost its disk. This case arises when a paused primary resumes
 // and confirms commits that it had replicated before the standbys were isolated.
-func (o *oracle) acknowledged(row pgtest.Commit) {
+func (o *oracle) acknowledged(row pgmodel.Commit) {
 	s := o.sim
 	if !promised(row) || o.bypassedQuorum(row) {
 		s.world.Reach(markCareless)
@@ -204,7 +204,7 @@ func (o *oracle) acknowledged(row pgtest.Commit) {
 
 // bypassedQuorum reports whether a commit may have been acknowledged because of an impostor or a
 // manually cleared setting. Such a commit can be on too few nodes.
-func (o *oracle) bypassedQuorum(row pgtest.Commit) bool {
+func (o *oracle) bypassedQuorum(row pgmodel.Commit) bool {
 	emptyAnyway := o.recorded.K == 0 && o.recorded.Primary.Node == row.Node // a deposed primary keeps its own k
 	if o.impostors[row.Node] > 0 || !o.emptied[row.Node] || emptyAnyway {
 		return o.impostors[row.Node] > 0
@@ -214,7 +214,7 @@ func (o *oracle) bypassedQuorum(row pgtest.Commit) bool {
 }
 
 // updateTop tracks the newest acknowledged commit.
-func (o *oracle) updateTop(row pgtest.Commit) {
+func (o *oracle) updateTop(row pgmodel.Commit) {
 	if row.Timeline > o.top.Timeline || (row.Timeline == o.top.Timeline && row.End > o.top.End) {
 		o.top = row
 	}
@@ -268,15 +268,15 @@ func (o *oracle) becamePrimary(node string) {
 // to oracle.lost, which decides whether the loss is permitted.
 func (o *oracle) checkAllPresent(node string) {
 	s := o.sim
-	missing := func(row pgtest.Commit) bool { return !s.servers.cluster.Contains(node, row) }
+	missing := func(row pgmodel.Commit) bool { return !s.servers.cluster.Contains(node, row) }
 	before := len(o.careless)
 	o.careless = slices.DeleteFunc(o.careless, missing)
 	s.world.ReachIf(len(o.careless) < before, markCarelessLost)
 	if !slices.ContainsFunc(o.acked, missing) {
 		return
 	}
-	kept := make([]pgtest.Commit, 0, len(o.acked))
-	o.top = pgtest.Commit{}
+	kept := make([]pgmodel.Commit, 0, len(o.acked))
+	o.top = pgmodel.Commit{}
 	for _, row := range o.acked {
 		if missing(row) {
 			o.lost(node, row)
@@ -400,7 +400,7 @@ func (o *oracle) releaseUnusedTimelines(txn dcs.Txn) {
 		}
 		for t, node := range o.reservedBy {
 			begun, ok := history.Promotion(t)
-			acknowledged := slices.ContainsFunc(o.acked, func(row pgtest.Commit) bool { return row.Timeline == t })
+			acknowledged := slices.ContainsFunc(o.acked, func(row pgmodel.Commit) bool { return row.Timeline == t })
 			if (!ok || begun.Primary != node) && t > 1 && !acknowledged {
 				delete(o.promoted, t)
 				delete(o.reserved, t)

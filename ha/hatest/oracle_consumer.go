@@ -1,6 +1,6 @@
 package hatest
 
-import "github.com/pghad/pghad/pg/pgtest"
+import "github.com/pghad/pghad/internal/pgmodel"
 
 // ruleConsumer requires that the position of a logical replication consumer is in every later
 // history. Otherwise the consumer has changes that never committed, and skips those that replace them.
@@ -19,7 +19,7 @@ func (s *simulation) consume(count uint64) {
 
 // consumed records that a primary has sent a commit to the consumer. The commit then needs the same
 // protection as an acknowledged one, whatever its synchronous_commit, and has the same exceptions.
-func (o *oracle) consumed(node string, row pgtest.Commit) {
+func (o *oracle) consumed(node string, row pgmodel.Commit) {
 	s := o.sim
 	timeline := s.servers.cluster.Server(node).Held.Timeline
 	if o.delivered[row.ID] || o.impostors[node] > 0 || o.newest > timeline && o.endedAsync(timeline) {

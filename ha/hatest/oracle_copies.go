@@ -4,14 +4,14 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/pg/pgtest"
+	"github.com/pghad/pghad/internal/pgmodel"
 )
 
 const ruleSingleCopy = "commit acknowledged with a single copy"
 
 // checkSecondCopy verifies that a commit is on a second node when it is acknowledged, unless the user
 // has chosen otherwise.
-func (o *oracle) checkSecondCopy(row pgtest.Commit) {
+func (o *oracle) checkSecondCopy(row pgmodel.Commit) {
 	s := o.sim
 	o.noteSingleCopyChoice()
 	if s.plan.Nodes == 1 || o.mayCommitAlone[row.Node] {

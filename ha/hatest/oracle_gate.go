@@ -1,6 +1,6 @@
 package hatest
 
-import "github.com/pghad/pghad/pg/pgtest"
+import "github.com/pghad/pghad/internal/pgmodel"
 
 // ruleGate requires that a commit is never lost once it was visible to clients on a primary. After
 // a restart, PostgreSQL shows every locally flushed commit, including those that no standby has
@@ -43,11 +43,11 @@ func (o *oracle) gateOpenedManually(node string) {
 // ruleOf returns the rule that the loss of a commit violates: ruleGate if the commit was visible
 // but never acknowledged, ruleConsumer if only the consumer has received it, and otherwise the given
 // rule.
-func (o *oracle) ruleOf(row pgtest.Commit, acknowledged string) string {
+func (o *oracle) ruleOf(row pgmodel.Commit, acknowledged string) string {
 	if o.seen[row.ID] {
 		return ruleGate
 	}
-	if now, err := o.sim.servers.cluster.Commit(row.ID); err == nil && o.delivered[row.ID] && (now.Outcome != pgtest.Acked || !promised(now)) {
+	if now, err := o.sim.servers.cluster.Commit(row.ID); err == nil && o.delivered[row.ID] && (now.Outcome != pgmodel.Acked || !promised(now)) {
 		return ruleConsumer
 	}
 	return acknowledged

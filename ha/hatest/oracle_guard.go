@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // endedAsync reports whether the timeline after t was reserved in async mode. In that mode only
@@ -34,7 +34,7 @@ func (s *simulation) guarded(h *host) bool {
 // operator can do so by forcing an election, or by declaring one node's data to be the only valid
 // copy. In the second case that data may be on an older timeline than the commit, provided that no
 // later term started the commit's timeline.
-func (s *simulation) decidesLoss(term stored.Term, row pgtest.Commit) bool {
+func (s *simulation) decidesLoss(term stored.Term, row pgmodel.Commit) bool {
 	if term.Loss == nil || term.Cause != stored.CauseOperator {
 		return false
 	}

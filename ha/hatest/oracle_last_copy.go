@@ -6,9 +6,9 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // ruleLastCopy is violated if an agent or a walreceiver destroys the last copy of an acknowledged
@@ -22,15 +22,15 @@ type lastCopyOracle struct {
 	// destroyed is called for each such commit. The action names the effect or the server event.
 	destroyed func(h *host, action string, row *ackedCommit)
 
-	acked     map[pgtest.RecordID]*ackedCommit
-	discarded map[string]func() []pgtest.RecordID // by host
-	statuses  map[string]*publishedStatus         // by host, for the current run of its server
-	pending   []hostEffect                        // effects that take place during the current event
+	acked     map[pgmodel.RecordID]*ackedCommit
+	discarded map[string]func() []pgmodel.RecordID // by host
+	statuses  map[string]*publishedStatus          // by host, for the current run of its server
+	pending   []hostEffect                         // effects that take place during the current event
 }
 
 // ackedCommit is a commit that the durability guarantee covers.
 type ackedCommit struct {
-	pgtest.Commit
+	pgmodel.Commit
 
 	async  bool             // it was acknowledged in async mode
 	status *publishedStatus // of the primary that acknowledged it
@@ -53,8 +53,8 @@ func (c *ackedCommit) withinLag(maxLag pg.LSN) bool {
 
 func newLastCopyOracle(w *world, isStatusKey func(string) bool, destroyed func(*host, string, *ackedCommit)) *lastCopyOracle {
 	o := &lastCopyOracle{
-		world: w, destroyed: destroyed, acked: map[pgtest.RecordID]*ackedCommit{},
-		discarded: map[string]func() []pgtest.RecordID{}, statuses: map[string]*publishedStatus{},
+		world: w, destroyed: destroyed, acked: map[pgmodel.RecordID]*ackedCommit{},
+		discarded: map[string]func() []pgmodel.RecordID{}, statuses: map[string]*publishedStatus{},
 	}
 	for _, h := range w.withServers() {
 		o.discarded[h.name], o.statuses[h.name] = w.servers.cluster.TrackDiscarded(h.name), &publishedStatus{}
@@ -73,7 +73,7 @@ func newLastCopyOracle(w *world, isStatusKey func(string) bool, destroyed func(*
 }
 
 // acknowledge puts a commit under the oracle's protection.
-func (o *lastCopyOracle) acknowledge(row pgtest.Commit, async bool) *ackedCommit {
+func (o *lastCopyOracle) acknowledge(row pgmodel.Commit, async bool) *ackedCommit {
 	if o.acked[row.Record] == nil {
 		o.acked[row.Record] = &ackedCommit{Commit: row, async: async, status: o.statuses[row.Node]}
 	}
@@ -103,7 +103,7 @@ func (o *lastCopyOracle) afterEvent() {
 
 // fired checks the server events that can remove WAL. A walreceiver overwrites conflicting WAL, and
 // a promotion drops the WAL that recovery did not replay.
-func (o *lastCopyOracle) fired(e pgtest.Event) {
+func (o *lastCopyOracle) fired(e pgmodel.Event) {
 	if e.Action == "receive" || e.Action == "choose timeline" {
 		o.check(o.world.host(e.Node), e.Process+"/"+e.Action)
 	}
@@ -119,7 +119,7 @@ func (o *lastCopyOracle) check(h *host, action string) {
 
 // hasCopy reports whether any host has the commit in a data directory. WAL that a rewind saved does
 // not count.
-func (o *lastCopyOracle) hasCopy(row pgtest.Commit) bool {
+func (o *lastCopyOracle) hasCopy(row pgmodel.Commit) bool {
 	cluster := o.world.servers.cluster
 	return slices.ContainsFunc(o.world.withServers(), func(h *host) bool {
 		return cluster.Contains(h.name, row) || cluster.Keeps(h.name, row)
@@ -135,7 +135,7 @@ func (s *simulation) watchLastCopies() {
 			s.violatef(ruleLastCopy, "%s of %s destroyed the last copy of %s (%s), which %s acknowledged", action, h.name, row.ID, positionOf(row.Commit), row.Node)
 		}
 	})
-	s.servers.fired = append(s.servers.fired, func(e pgtest.Event) {
+	s.servers.fired = append(s.servers.fired, func(e pgmodel.Event) {
 		if acked := s.oracle.acked; e.Action == "acknowledge" && len(acked) > 0 {
 			o.acknowledge(acked[len(acked)-1], s.oracle.recorded.Mode == quorum.ModeAsync)
 		}

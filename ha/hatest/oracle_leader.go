@@ -8,10 +8,10 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/decide/election"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // unelected reports whether a node is a primary without a valid election, because it was promoted
@@ -141,7 +141,7 @@ func (o *oracle) stillPrimary(host, what string, self quorum.Member) {
 // position in the source's vote, even if the source has since lost its local state. The source must
 // not be the winner, which is about to write WAL. The exception is a winner that had earlier
 // stepped aside for another node, which then failed to catch up before the deadline.
-func (s *simulation) catchesUp(server pgtest.Server, winner string) bool {
+func (s *simulation) catchesUp(server pgmodel.Server, winner string) bool {
 	up := s.servers.cluster.Server(server.Upstream)
 	gaveWay := slices.ContainsFunc(s.records.History.Value.Unpromoted(), func(t stored.Term) bool { return t.Primary == winner })
 	gaveWay = gaveWay || winner == s.records.Quorum.Value.Primary.Node && s.world.host(winner).disk.Doubt != "" // it stepped aside because its disk may have lost WAL
@@ -303,7 +303,7 @@ func (s *simulation) inTime(h *host) bool {
 }
 
 // serves reports whether a server accepts writes from clients.
-func serves(server pgtest.Server) bool {
+func serves(server pgmodel.Server) bool {
 	return server.Writable && server.GateOpen && !server.Suspended && server.Process == pg.ProcessRunning
 }
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // These are the documented exceptions to the durability guarantee. A run that loses a commit under
@@ -80,7 +80,7 @@ func (o *oracle) recordErasure(node string) func() {
 // lost checks an acknowledged commit that the new primary lacks. The history must report a
 // possible loss for this promotion, or for an election since the previous promotion, and that
 // election must fall under a documented exception.
-func (o *oracle) lost(node string, row pgtest.Commit) {
+func (o *oracle) lost(node string, row pgmodel.Commit) {
 	s := o.sim
 	if o.stale[row.ID] {
 		s.excusef(excuseStore, "%s is primary without %s, which %s acknowledged under the restored records", node, row.ID, row.Node)
@@ -136,7 +136,7 @@ func (o *oracle) lost(node string, row pgtest.Commit) {
 
 // lostByDisk reports whether a disk fault erased the commit on a node that cast a vote, while a
 // fault kept another member from voting.
-func (o *oracle) lostByDisk(facts electionFacts, row pgtest.Commit) bool {
+func (o *oracle) lostByDisk(facts electionFacts, row pgmodel.Commit) bool {
 	return facts.doubtful && len(facts.away) > 0 &&
 		slices.ContainsFunc(o.erased[row.Record], func(m quorum.Member) bool { return slices.Contains(facts.voters, m) })
 }
@@ -144,7 +144,7 @@ func (o *oracle) lostByDisk(facts electionFacts, row pgtest.Commit) bool {
 // forks is called when a commit is acknowledged. If the primary is the leader according to a
 // restored store and has diverged from the acknowledged history, forks ends the run under a
 // documented exception instead of failing it.
-func (o *oracle) forks(row pgtest.Commit) bool {
+func (o *oracle) forks(row pgmodel.Commit) bool {
 	s, cluster := o.sim, o.sim.servers.cluster
 	if o.staleLeader[row.Node] && s.staleStore {
 		o.stale[row.ID] = true
@@ -152,7 +152,7 @@ func (o *oracle) forks(row pgtest.Commit) bool {
 	if len(o.stale) == 0 {
 		return false
 	}
-	n := slices.IndexFunc(o.acked, func(earlier pgtest.Commit) bool {
+	n := slices.IndexFunc(o.acked, func(earlier pgmodel.Commit) bool {
 		return (o.stale[row.ID] || o.stale[earlier.ID]) && !cluster.Contains(row.Node, earlier)
 	})
 	if n >= 0 {

@@ -2,13 +2,13 @@ package hatest
 
 import (
 	"github.com/pghad/pghad/internal/decide/rejoin"
-	"github.com/pghad/pghad/pg/pgtest"
+	"github.com/pghad/pghad/internal/pgmodel"
 )
 
 // votesWith reports whether a commit is in the data directory whose WAL position a host would
 // report in an election. During a side-by-side re-clone, that is the old directory until the node
 // discards it. Any other clone counts only once it has reached its minimum recovery point.
-func (s *simulation) votesWith(h *host, row pgtest.Commit) bool {
+func (s *simulation) votesWith(h *host, row pgmodel.Commit) bool {
 	cluster := s.servers.cluster
 	switch {
 	case h.disk.Aside == rejoin.AsideVote && cluster.Server(h.name).Kept:

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // blockedByPreservedData detects a node that must keep its data until an operator decides.
@@ -37,7 +37,7 @@ func (s *simulation) preservedNodes() []string {
 		own := cluster.Log(name)
 		// Nobody can tell where the WAL of a server ends if it does not start.
 		diverged := s.isCorrupt(s.member(name)) || cluster.Server(name).Process == pg.ProcessCrashed || len(own) > len(primary) || !slices.Equal(own, primary[:len(own)])
-		holdsLost := slices.ContainsFunc(s.oracle.missing, func(row pgtest.Commit) bool { return cluster.Contains(name, row) })
+		holdsLost := slices.ContainsFunc(s.oracle.missing, func(row pgmodel.Commit) bool { return cluster.Contains(name, row) })
 		return !s.stateLost[name] && (!diverged || !inDoubt && !holdsLost && !s.dataSwapped[name] && len(s.oracle.staleLeader) == 0 && !s.oracle.unchecked)
 	})
 }

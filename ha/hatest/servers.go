@@ -10,29 +10,29 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // servers runs the PostgreSQL model inside a world. Whenever an event becomes possible ("enabled")
 // in the model, it is scheduled after a random delay.
 type servers struct {
 	world   *world
-	cluster *pgtest.Cluster
-	view    *pgtest.View
+	cluster *pgmodel.Cluster
+	view    *pgmodel.View
 	plans   [][]*pending // per server, the events that were enabled at the last refresh
 	spare   []*pending
 	done    []*pending // free list, because a run has millions of events
 	round   uint64
-	changed bool                 // forces a full refresh after a change that the model does not track
-	fired   []func(pgtest.Event) // called after every event
-	touched func()               // called when something other than an event changes the model
-	retry   time.Duration        // wal_retrieve_retry_interval
-	timeout time.Duration        // wal_sender_timeout and wal_receiver_timeout
-	cutOff  map[string]int       // hosts whose server is disconnected from the network
-	narrow  map[string]int       // hosts whose links lose large packets
-	lazy    float64              // fraction of events with a long delay
+	changed bool                  // forces a full refresh after a change that the model does not track
+	fired   []func(pgmodel.Event) // called after every event
+	touched func()                // called when something other than an event changes the model
+	retry   time.Duration         // wal_retrieve_retry_interval
+	timeout time.Duration         // wal_sender_timeout and wal_receiver_timeout
+	cutOff  map[string]int        // hosts whose server is disconnected from the network
+	narrow  map[string]int        // hosts whose links lose large packets
+	lazy    float64               // fraction of events with a long delay
 
 	finishedArchives int // see controller.FinishArchiving
 }
@@ -45,7 +45,7 @@ const statusInterval = 10 * time.Second
 
 // pending is a scheduled event of the model.
 type pending struct {
-	event pgtest.Event
+	event pgmodel.Event
 	round uint64 // the last refresh that found it enabled
 	at    int    // its index at that refresh, or -1
 	long  bool   // a "large" incident has prolonged it
@@ -72,7 +72,7 @@ func (p *pending) Happen() bool { return p.of.fire(p) }
 func (p *pending) String() string { return p.event.String() }
 
 // waiting finds a scheduled event. The list is so short that a linear search is faster than a map.
-func waiting(plans []*pending, e pgtest.Event) *pending {
+func waiting(plans []*pending, e pgmodel.Event) *pending {
 	for _, p := range plans {
 		if p.event == e && !p.gone {
 			return p
@@ -82,17 +82,17 @@ func waiting(plans []*pending, e pgtest.Event) *pending {
 }
 
 // newServers puts a PostgreSQL server on each host.
-func newServers(w *world, cfg pgtest.Config, retry time.Duration) (*servers, error) {
+func newServers(w *world, cfg pgmodel.Config, retry time.Duration) (*servers, error) {
 	s := &servers{world: w, retry: cmp.Or(retry, time.Second), timeout: cmp.Or(w.cfg.streamTimeout, defaultStreamTimeout), lazy: 0.005, cutOff: map[string]int{}, narrow: map[string]int{}}
 	for _, h := range w.withServers() {
-		cfg.Nodes = append(cfg.Nodes, pgtest.Node{Name: h.name, Witness: h.name == w.cfg.witness})
+		cfg.Nodes = append(cfg.Nodes, pgmodel.Node{Name: h.name, Witness: h.name == w.cfg.witness})
 	}
 	cfg.Reachable = func(from, to string) bool {
 		return w.Reachable(from, to) && (len(s.cutOff) == 0 || from == to || s.cutOff[from]+s.cutOff[to] == 0)
 	}
 	cfg.DropsLarge = func(from, to string) bool { return s.narrow[from]+s.narrow[to] > 0 }
 	cfg.Now = func() time.Time { return simworld.Epoch.Add(w.Now()) }
-	cluster, err := pgtest.New(cfg)
+	cluster, err := pgmodel.New(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("servers: %w", err)
 	}
@@ -135,9 +135,9 @@ func (s *servers) controller(a *agent, name string) *controller {
 //     and the operation has the same name for every host, so the order of the calls determines
 //     their latencies.
 type controller struct {
-	*pgtest.Controller
+	*pgmodel.Controller
 	agent   *agent
-	cluster *pgtest.Cluster
+	cluster *pgmodel.Cluster
 	servers *servers
 	host    *host // the server's host
 }
@@ -223,7 +223,7 @@ func (s *servers) refresh() {
 
 // replan updates the scheduled events of one server. Most were already scheduled at the last
 // refresh and appear in the same order, which is the fast path.
-func (s *servers) replan(before []*pending, enabled []pgtest.Event) []*pending {
+func (s *servers) replan(before []*pending, enabled []pgmodel.Event) []*pending {
 	s.round++
 	plans, next := s.spare[:0], 0
 	for _, e := range enabled {
@@ -255,7 +255,7 @@ func (s *servers) replan(before []*pending, enabled []pgtest.Event) []*pending {
 
 // verifyView panics if the incrementally updated view disagrees with the model.
 func (s *servers) verifyView() {
-	var waiting []pgtest.Event
+	var waiting []pgmodel.Event
 	for _, plans := range s.plans {
 		for _, p := range plans {
 			waiting = append(waiting, p.event)
@@ -267,7 +267,7 @@ func (s *servers) verifyView() {
 }
 
 // plan schedules an event.
-func (s *servers) plan(e pgtest.Event) *pending {
+func (s *servers) plan(e pgmodel.Event) *pending {
 	w := s.world
 	var p *pending
 	if last := len(s.done) - 1; last < 0 {
@@ -297,7 +297,7 @@ func (s *servers) fire(p *pending) bool {
 }
 
 // delay returns the time until an enabled event fires.
-func (s *servers) delay(e pgtest.Event, id digest) time.Duration {
+func (s *servers) delay(e pgmodel.Event, id digest) time.Duration {
 	w := s.world
 	roll := w.Durations.Of("event", id)
 	switch {
@@ -328,8 +328,8 @@ type runner struct {
 }
 
 var (
-	_ pgtest.Runner = (*runner)(nil)
-	_ pgtest.Clock  = (*runner)(nil)
+	_ pgmodel.Runner = (*runner)(nil)
+	_ pgmodel.Clock  = (*runner)(nil)
 )
 
 // Now returns the time on the agent's host.
@@ -373,7 +373,7 @@ func (a *agent) effect(ctx context.Context, name string, on *host, due func() er
 const gracePeriod = 2 * time.Second
 
 // Await waits until done returns true. If the controller has a more forceful fallback for this
-// wait, it times out with pgtest.ErrImpatient.
+// wait, it times out with pgmodel.ErrImpatient.
 func (r *runner) Await(ctx context.Context, what string, done func() bool) error {
 	limit := time.Duration(0)
 	switch {
@@ -392,8 +392,8 @@ func (r *runner) Await(ctx context.Context, what string, done func() bool) error
 	patient := strings.HasPrefix(what, "the fence") || what == "the end of the server that yields" || what == "the promotion"
 	for {
 		before := r.servers.work(r.host)
-		err := r.agent.Await(ctx, what, done, limit, pgtest.ErrImpatient)
-		if !patient || !errors.Is(err, pgtest.ErrImpatient) || r.servers.work(r.host) == before {
+		err := r.agent.Await(ctx, what, done, limit, pgmodel.ErrImpatient)
+		if !patient || !errors.Is(err, pgmodel.ErrImpatient) || r.servers.work(r.host) == before {
 			return err
 		}
 	}

@@ -15,10 +15,10 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/simworld"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // Result is the outcome of running a plan.
@@ -108,7 +108,7 @@ func simulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer, a
 		witness: plan.Witness,
 		careful: transcript != nil,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
-		Postgres: &pgtest.Config{Logical: plan.Consumer}, Guard: plan.Guard, spare: plan.hasIncident("namesake"), Retry: plan.Retry, Transcript: transcript,
+		Postgres: &pgmodel.Config{Logical: plan.Consumer}, Guard: plan.Guard, spare: plan.hasIncident("namesake"), Retry: plan.Retry, Transcript: transcript,
 		object: plan.Object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // the same formula as in the daemon
 	}
 	var result Result
@@ -567,6 +567,6 @@ func guards(txn dcs.Txn, key string) bool {
 }
 
 // positionOf returns the WAL position of a commit.
-func positionOf(row pgtest.Commit) pg.Position {
+func positionOf(row pgmodel.Commit) pg.Position {
 	return pg.Position{Timeline: row.Timeline, LSN: row.End}
 }

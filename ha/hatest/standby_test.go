@@ -14,10 +14,10 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/hatest"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // site is one of two clusters, either of which can be a standby cluster of the other.
@@ -224,7 +224,7 @@ func (s *sites) swapRoles(from, to site) {
 	}
 	s.promote(to)
 	for _, row := range s.Cluster().Ledger() {
-		if row.Outcome == pgtest.Acked {
+		if row.Outcome == pgmodel.Acked {
 			require.True(s.t, s.Cluster().Contains(s.primary(to), row), "acknowledged commit %s was lost", row.ID)
 		}
 	}
@@ -275,7 +275,7 @@ func TestStandbyCluster(t *testing.T) {
 	for seed := *first; seed < *first+uint64(*seeds); seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			cfg := hatest.Config{Seed: seed, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgtest.Config{SegmentSize: 1 << 14, WALKeep: 1}, Agent: siteAgent}
+			cfg := hatest.Config{Seed: seed, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgmodel.Config{SegmentSize: 1 << 14, WALKeep: 1}, Agent: siteAgent}
 			hatest.Run(t, cfg, func(w *hatest.World) {
 				s := &sites{World: w, t: t, rand: rand.New(rand.NewPCG(seed, 0))}
 				w.Start()
@@ -310,7 +310,7 @@ func TestStandbyCluster(t *testing.T) {
 					return s.records(near).Follows()
 				}))
 				s.awaitFollowing(near, far)
-				require.True(t, slices.ContainsFunc(w.Cluster().Ledger(), func(row pgtest.Commit) bool { return !w.Cluster().Contains(s.primary(far), row) }),
+				require.True(t, slices.ContainsFunc(w.Cluster().Ledger(), func(row pgmodel.Commit) bool { return !w.Cluster().Contains(s.primary(far), row) }),
 					"the sites did not diverge")
 			})
 		})
@@ -327,7 +327,7 @@ func TestPromotionWithoutTheStandbyLeader(t *testing.T) {
 		for _, allow := range []bool{false, true} {
 			t.Run(fmt.Sprintf("down %s, allow %t", down, allow), func(t *testing.T) {
 				t.Parallel()
-				cfg := hatest.Config{Seed: 1, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgtest.Config{}, Agent: siteAgent}
+				cfg := hatest.Config{Seed: 1, Hosts: slices.Concat(near.hosts, far.hosts), Postgres: &pgmodel.Config{}, Agent: siteAgent}
 				hatest.Run(t, cfg, func(w *hatest.World) {
 					s := &sites{World: w, t: t}
 					s.promoteWithoutLeader(down, allow)

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 const (
@@ -30,7 +30,7 @@ func (c witnessController) KeepWAL(ctx context.Context, from pg.LSN) {
 	if before := c.cluster.Server(c.agent.host.name).OldestWAL; before != trimmed.to {
 		trimmed.from = before // the WAL was replaced
 	}
-	pgtest.WitnessController{Controller: c.Controller}.KeepWAL(ctx, from)
+	pgmodel.WitnessController{Controller: c.Controller}.KeepWAL(ctx, from)
 	trimmed.to = c.cluster.Server(c.agent.host.name).OldestWAL
 }
 
@@ -73,7 +73,7 @@ func (o *oracle) trackReplicas(before, now quorum.Config) {
 
 // checkZones requires that a standby in another zone has confirmed a commit. That applies from the
 // time at which the cluster has first been complete.
-func (o *oracle) checkZones(row pgtest.Commit) {
+func (o *oracle) checkZones(row pgmodel.Commit) {
 	s := o.sim
 	if o.zoned = o.zoned || s.healthProblem() == ""; !o.zoned {
 		return

@@ -10,8 +10,8 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/test/simworld"
-	"github.com/pghad/pghad/pg/pgtest"
 )
 
 // storeHost is the name of the host that runs the store.
@@ -25,7 +25,7 @@ type Config struct {
 
 	// Postgres, if not nil, puts an uninitialized PostgreSQL server on each host, which the agent
 	// controls through Env.Postgres. The simulator sets the fields Nodes, Reachable and Now.
-	Postgres *pgtest.Config
+	Postgres *pgmodel.Config
 	// Guard adds a guard that enforces each server's deadline. Env.Postgres then supports
 	// ha.DeadlineSetter.
 	Guard bool
@@ -92,7 +92,7 @@ func (w *World) Hosts() []string { return w.world.Names() }
 func (w *World) Store() dcs.Store { return w.world.Store() }
 
 // Cluster returns the model of the PostgreSQL servers, or nil if Config.Postgres is not set.
-func (w *World) Cluster() *pgtest.Cluster {
+func (w *World) Cluster() *pgmodel.Cluster {
 	if w.world.servers == nil {
 		return nil
 	}
@@ -251,7 +251,7 @@ type host struct {
 	// its guard has had no ordinary deadline since.
 	maintenanceLost bool
 	// orderedToDiscard is the WAL that the host had when an operator last ordered a re-clone.
-	orderedToDiscard []pgtest.RecordID
+	orderedToDiscard []pgmodel.RecordID
 	guard            *guard // nil without Config.Guard
 	starting         int    // the number of calls of StartPrimary in progress
 

@@ -24,7 +24,7 @@ var destructive = []string{
 }
 
 // testPrograms lists the packages that work only on directories that they have created themselves.
-var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./internal/app/demo", "./pg/pgtest/...", "./ha/hatest/...", "./dcs/..."}
+var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./internal/app/demo", "./pg/pgtest/...", "./internal/pgmodel", "./internal/test/pgdirs", "./ha/hatest/...", "./dcs/..."}
 
 // unchecked lists, by package, the destructive calls that are not preceded by safeguard.Check in
 // the same function, with the reason why they are safe. Prefer adding the check to adding an entry.

@@ -77,7 +77,7 @@ var rules = []rule{
 		description:   "ha must use the store and PostgreSQL through interfaces, and not import their implementations",
 		from:          []string{"./ha/..."},
 		except:        []string{"./ha/hatest/..."},
-		neverDirectly: []string{"./dcs/memory/...", "./dcs/etcd/...", "./dcs/zk/...", "./dcs/dcstest/...", "./pg/pgctl/...", "./pg/pgtest/...", "./internal/postgres/..."},
+		neverDirectly: []string{"./dcs/memory/...", "./dcs/etcd/...", "./dcs/zk/...", "./dcs/dcstest/...", "./pg/pgctl/...", "./pg/pgtest/...", "./internal/pgmodel", "./internal/postgres/..."},
 	},
 	{
 		description: "ha may depend only on this module's interface and internal packages, the standard library and the clock package",
@@ -135,9 +135,9 @@ var rules = []rule{
 		never:       []string{"github.com/go-zookeeper/..."},
 	},
 	{
-		description: "pgx may be used only in pg/pgctl, pg/pgremote and dcs/postgres",
+		description: "pgx may be used only in pg/pgctl, pg/pgremote, pg/pgtest and dcs/postgres",
 		from:        []string{"./dcs/...", "./pg/...", "./ha/..."},
-		except:      []string{"./pg/pgctl/...", "./pg/pgremote", "./dcs/postgres"},
+		except:      []string{"./pg/pgctl/...", "./pg/pgremote", "./pg/pgtest/...", "./dcs/postgres"},
 		never:       []string{"github.com/jackc/..."},
 	},
 	{

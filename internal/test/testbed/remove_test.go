@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/pgdirs"
 )
 
 // TestRemoveAll verifies that RemoveAll deletes both the data and the shared memory of a killed
@@ -18,7 +20,7 @@ func TestRemoveAll(t *testing.T) {
 	s := StartPostgres(t, nil)
 	lock, err := os.ReadFile(filepath.Join(s.path("data"), "postmaster.pid"))
 	require.NoError(t, err)
-	id, ok := segment(string(lock))
+	id, ok := pgdirs.Segment(string(lock))
 	require.True(t, ok, "%s", lock)
 	maps, err := os.ReadFile(fmt.Sprintf("/proc/%s/maps", strings.Fields(string(lock))[0]))
 	require.NoError(t, err)
