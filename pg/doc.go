@@ -4,13 +4,20 @@
 //   - timeline history: [Switch], [History] and [Lineage]
 //   - the value of synchronous_standby_names: [SyncSetting]
 //   - the state of a server: [Status]
-//   - the address of another server: [Upstream] and [Conninfo]
+//   - the address of another server: [Upstream]
 //   - the write lease, which permits a server to accept writes: [Warrant]
 //   - problems that need an operator: [FaultError]
 //   - the interface to one server: [Controller]
 //
+// # Controllers
+//
 // Package pg/pgctl implements Controller for a real server, and package ha decides which operations
-// to run.
+// to run. All methods are declared in the one interface, so a wrapper can embed it. [Trace] reports a
+// controller's calls.
+//
+// A new controller embeds [Unsupported] and reports each [Feature] that it has. The methods that
+// protect commits have no default, so lacking one is a compile error. Package pg/pgtest tests a
+// controller on real servers.
 //
 // # Positions
 //

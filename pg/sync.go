@@ -55,7 +55,7 @@ func (s SyncSetting) String() string {
 	}
 	quoted := make([]string, len(s.Names))
 	for i, name := range s.Names {
-		quoted[i] = QuoteIdentifier(name)
+		quoted[i] = `"` + strings.ReplaceAll(name, `"`, `""`) + `"`
 	}
 	return fmt.Sprintf("%s %d (%s)", s.Method, s.K, strings.Join(quoted, ", "))
 }

@@ -124,7 +124,7 @@ func (r Reading) checkLogical(h *Health) {
 	}
 }
 
-// quoteIdentifier is like pg.QuoteIdentifier, but escapes white space, because output is wrapped and
+// quoteIdentifier is like pgquote.Identifier, but escapes white space, because output is wrapped and
 // its spaces are collapsed.
 func quoteIdentifier(name string) string {
 	name = strings.ReplaceAll(name, `"`, `""`)

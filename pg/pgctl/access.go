@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/pg"
@@ -64,7 +65,7 @@ func (r *replicationRole) ensureWitnessRole(ctx context.Context, s *client.Sessi
 }
 
 func (r *replicationRole) witnessStatements() []string {
-	return []string{createMissing(r.cfg.WitnessUser), "ALTER ROLE " + pg.QuoteIdentifier(r.cfg.WitnessUser) + " LOGIN REPLICATION"}
+	return []string{createMissing(r.cfg.WitnessUser), "ALTER ROLE " + pgquote.Identifier(r.cfg.WitnessUser) + " LOGIN REPLICATION"}
 }
 
 // ensureReplicationRole checks the role again after each repair, because a newly created role may
@@ -142,7 +143,7 @@ type roleProblem struct {
 
 // roleProblems returns the problems with the replication role.
 func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) ([]roleProblem, error) {
-	role := pg.QuoteIdentifier(r.cfg.ReplicationUser)
+	role := pgquote.Identifier(r.cfg.ReplicationUser)
 	name := client.QuoteLiteral(r.cfg.ReplicationUser)
 	password := r.credentials.replicationPassword()
 	rows, err := s.Rows(ctx, roleQuery+name)
@@ -253,7 +254,7 @@ func (r *replicationRole) createRole(ctx context.Context, fresh bool) error {
 		statements = append(statements, r.witnessStatements()...)
 	}
 	if fresh && database != "postgres" {
-		statements = append(statements, "CREATE DATABASE "+pg.QuoteIdentifier(r.cfg.Database))
+		statements = append(statements, "CREATE DATABASE "+pgquote.Identifier(r.cfg.Database))
 		database = "template1"
 	}
 	if fresh && r.cfg.InitSQL != nil {
@@ -284,7 +285,7 @@ func (r *replicationRole) createRole(ctx context.Context, fresh bool) error {
 // privileges and password, followed by those for the monitoring role. The password is stored as
 // SCRAM, which the managed pg_hba.conf requires.
 func (r *replicationRole) roleStatements() []string {
-	role := pg.QuoteIdentifier(r.cfg.ReplicationUser)
+	role := pgquote.Identifier(r.cfg.ReplicationUser)
 	statements := []string{
 		"SET password_encryption = 'scram-sha-256'",
 		createMissing(r.cfg.ReplicationUser),
@@ -313,7 +314,7 @@ var rewindFunctions = []string{
 // ROLE would raise an error, which terminates a single-user backend.
 func createMissing(role string) string {
 	return "DO $pghad$BEGIN IF NOT EXISTS (SELECT FROM pg_catalog.pg_roles WHERE rolname =" + client.QuoteLiteral(role) + ") THEN CREATE ROLE " +
-		pg.QuoteIdentifier(role) + "; END IF; END$pghad$"
+		pgquote.Identifier(role) + "; END IF; END$pghad$"
 }
 
 func grantFunction(function, role string) string {

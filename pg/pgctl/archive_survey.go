@@ -5,29 +5,19 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/pg"
 )
 
-// ArchiveSurvey describes what a WAL archive has beyond a position.
-type ArchiveSurvey struct {
-	// Used is the highest timeline ID in the archive, and at least the position's timeline.
-	Used pg.Timeline
-	// Latest is the newest timeline with WAL that follows the position or replaces it. It is zero if
-	// the archive has no such WAL.
-	Latest pg.Timeline
-}
-
 // A survey searches less far ahead than a restore, because the cluster is down while it runs, and each
 // request may open an SSH connection. It still crosses the 16 IDs that an earlier forced failover skips.
 const surveyTimelines, surveySegments = 20, 2
 
-// SurveyArchive compares the archive with the end of a server's WAL, which is the position argument.
-// It runs Archive.RestoreCommand on this host, whose data must belong to the same cluster, and needs
-// no running server. It fails unless the archive has demonstrably answered.
-func SurveyArchive(ctx context.Context, config Config, position pg.Position) (survey ArchiveSurvey, _ error) {
-	c, err := config.forCheck()
+// SurveyArchive implements servercheck.Inspector.
+func (i inspector) SurveyArchive(ctx context.Context, position pg.Position) (survey servercheck.ArchiveSurvey, _ error) {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return survey, err
 	}
@@ -36,7 +26,7 @@ func SurveyArchive(ctx context.Context, config Config, position pg.Position) (su
 	if err != nil {
 		return survey, fmt.Errorf("could not identify the database system: %w", err)
 	}
-	reader := c.newArchiveReader(config.Archive.RestoreCommand, filesNear(local.Geometry, position, position.LSN))
+	reader := c.newArchiveReader(i.config.Archive.RestoreCommand, filesNear(local.Geometry, position, position.LSN))
 	reader.RetryTime = checkRetryTime
 	start := wal.Backup{Checkpoint: position, Geometry: local.Geometry, System: local.System}
 	archive, err := wal.OpenArchive(start, 0, wal.Source{

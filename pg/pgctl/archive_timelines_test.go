@@ -13,6 +13,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -71,7 +72,7 @@ func (a archive) recoverByDefault(t *testing.T, backup string) string {
 func (n *node) hasWarning(code string) bool {
 	n.tb.Helper()
 	n.status()
-	warnings, err := n.CodedWarnings(n.ctx())
+	warnings, err := n.Warnings(n.ctx())
 	require.NoError(n.tb, err)
 	return slices.ContainsFunc(warnings, func(w pg.Warning) bool { return w.Code == code })
 }
@@ -211,9 +212,9 @@ func TestArchiveTimelinesAreChecked(t *testing.T) {
 	place.awaitObserved(a, a.switchSegment(), "00000003.history")
 	a.await("the gap is reported", func() bool { return a.hasWarning("archive_timelines") })
 	check := func() ([]pg.Timeline, error) {
-		segment, err := pgctl.CheckArchive(a.ctx(), a.cfg)
+		segment, err := pgctl.Inspect(a.cfg).CheckArchive(a.ctx())
 		require.NoError(t, err)
-		return pgctl.RepairArchiveTimelines(a.ctx(), a.cfg, segment)
+		return pgctl.Inspect(a.cfg).RepairArchiveTimelines(a.ctx(), segment)
 	}
 	require.NoError(t, os.Remove(place.path("00000002.history.refuse")))
 	a.await("the gap is closed", func() bool { return !a.hasWarning("archive_timelines") })
@@ -280,28 +281,28 @@ func TestSurveyArchive(t *testing.T) {
 	require.NoError(t, c.Fence(c.ctx()))
 	position, err := c.Position(c.ctx())
 	require.NoError(t, err)
-	survey := func() pgctl.ArchiveSurvey {
-		found, err := pgctl.SurveyArchive(c.ctx(), c.cfg, position)
+	survey := func() servercheck.ArchiveSurvey {
+		found, err := pgctl.Inspect(c.cfg).SurveyArchive(c.ctx(), position)
 		require.NoError(t, err)
 		return found
 	}
-	require.Equal(t, pgctl.ArchiveSurvey{Used: 1}, survey())
+	require.Equal(t, servercheck.ArchiveSurvey{Used: 1}, survey())
 
 	place.awaitArchived(a, a.switchSegment())
-	require.Equal(t, pgctl.ArchiveSurvey{Used: 1, Latest: 1}, survey())
+	require.Equal(t, servercheck.ArchiveSurvey{Used: 1, Latest: 1}, survey())
 
 	expired := c.cfg // Only a history file is left to show that the archive answers.
 	expired.Archive.RestoreCommand = "test %f = 00000005.history && echo '1 0/1 first' >%p"
-	_, err = pgctl.SurveyArchive(c.ctx(), expired, pg.Position{Timeline: 5, LSN: position.LSN})
+	_, err = pgctl.Inspect(expired).SurveyArchive(c.ctx(), pg.Position{Timeline: 5, LSN: position.LSN})
 	require.ErrorContains(t, err, "expired")
 
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	require.NoError(t, a.StartStandby(a.ctx(), pg.Upstream{}))
 	a.promoteTo(18)
 	place.awaitObserved(a, a.switchSegment(), "00000002.history")
-	require.Equal(t, pgctl.ArchiveSurvey{Used: 18, Latest: 18}, survey())
+	require.Equal(t, servercheck.ArchiveSurvey{Used: 18, Latest: 18}, survey())
 
 	c.cfg.Archive.RestoreCommand = "false"
-	_, err = pgctl.SurveyArchive(c.ctx(), c.cfg, position)
+	_, err = pgctl.Inspect(c.cfg).SurveyArchive(c.ctx(), position)
 	require.Error(t, err)
 }

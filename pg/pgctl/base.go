@@ -38,12 +38,12 @@ type base struct {
 
 // pause sleeps for one polling interval.
 func (b *base) pause(ctx context.Context) error {
-	return timectx.Sleep(ctx, b.clock, b.cfg.Poll)
+	return timectx.Sleep(ctx, b.clock, b.cfg.timeouts.Poll)
 }
 
 // withStatementTimeout returns a context for a short controller query.
 func (b *base) withStatementTimeout(ctx context.Context, what string) (context.Context, context.CancelFunc) {
-	return timectx.With(ctx, b.clock, b.cfg.StatementTimeout, what)
+	return timectx.With(ctx, b.clock, b.cfg.timeouts.Statement, what)
 }
 
 func (b *base) dataPath(name ...string) string {

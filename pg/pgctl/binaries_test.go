@@ -8,6 +8,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
@@ -16,25 +17,11 @@ import (
 func fakeBinaries(t *testing.T, version string) string {
 	t.Helper()
 	dir := t.TempDir()
-	for _, name := range binaries {
+	for _, name := range []string{"postgres", "initdb", "pg_rewind", "pg_basebackup"} {
 		script := "#!/bin/sh\necho \"" + name + " (PostgreSQL) " + version + "\"\n"
 		require.NoError(t, testbed.WriteExecutable(filepath.Join(dir, name), []byte(script)))
 	}
 	return dir
-}
-
-func TestNewestBinDir(t *testing.T) {
-	t.Parallel()
-	old, fifteen, sixteen := fakeBinaries(t, "15.9"), fakeBinaries(t, "15.18 (Debian 15.18-0+deb12u1)"), fakeBinaries(t, "16.2")
-	client := fakeBinaries(t, "17.1")
-	require.NoError(t, os.Remove(filepath.Join(client, "initdb")))
-	dirs := []string{old, fifteen, sixteen, client, "/nowhere"}
-	require.Equal(t, sixteen, newestBinDir(dirs, 0), "a client-only installation must be ignored")
-	require.Equal(t, fifteen, newestBinDir(dirs, 15))
-	require.Empty(t, newestBinDir(dirs, 14))
-	later := fakeBinaries(t, "20.1")
-	require.Equal(t, sixteen, newestBinDir(append(dirs, later), 0), "a supported version must be preferred")
-	require.Equal(t, later, newestBinDir([]string{later}, 0))
 }
 
 // TestNewerVersionIsRejected verifies that a newer major version, whose file formats may differ, is
@@ -54,7 +41,7 @@ func TestNewerVersionIsRejected(t *testing.T) {
 // newer version is installed.
 func TestFindBinaries(t *testing.T) {
 	dir, installed := t.TempDir(), testbed.NeedPostgres(t)
-	version, err := Version(installed)
+	version, err := bindir.Version(installed)
 	require.NoError(t, err)
 	major := version / 10000
 	t.Setenv("PATH", fakeBinaries(t, "18.99"))
@@ -62,16 +49,16 @@ func TestFindBinaries(t *testing.T) {
 	found := func() int {
 		bin, err := cfg.findBinaries()
 		require.NoError(t, err)
-		version, err := Version(bin)
+		version, err := bindir.Version(bin)
 		require.NoError(t, err)
 		return version / 10000
 	}
 	require.Equal(t, 18, found(), "without data, the newest version must be selected")
-	_, err = FindBinDirOf(98)
+	_, err = bindir.Find(98)
 	require.ErrorIs(t, err, pg.ErrBinaries)
 	require.ErrorContains(t, err, "no PostgreSQL 98 server found")
 
-	installed, err = FindBinDirOf(major)
+	installed, err = bindir.Find(major)
 	require.NoError(t, err)
 	for _, name := range []string{"data.old", "data"} { // a clone interrupted between its renames, and normal data
 		require.NoError(t, os.Mkdir(filepath.Join(dir, name), 0o700))

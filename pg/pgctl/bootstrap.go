@@ -117,7 +117,7 @@ func (f *bootstrapper) requireIdle(ctx context.Context) error {
 	return f.swap.Repair()
 }
 
-func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
+func (f *bootstrapper) adoptData(ctx context.Context, configFile string) error {
 	if err := f.server.requireUnused(ctx, "stop it with a fast shutdown, and make sure that nothing restarts it"); err != nil {
 		return err
 	}
@@ -133,7 +133,7 @@ func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
 			return err
 		}
 	}
-	if err := f.keepFormer(existing); err != nil {
+	if err := f.keepFormer(configFile); err != nil {
 		return err
 	}
 	if _, err := f.config.prepare(func(s *conf.State) {
@@ -151,12 +151,12 @@ func (f *bootstrapper) adoptData(ctx context.Context, existing Existing) error {
 }
 
 // keepFormer preserves the configuration that the server used before pghad managed it.
-func (f *bootstrapper) keepFormer(existing Existing) error {
+func (f *bootstrapper) keepFormer(configFile string) error {
 	var others []string
 	if f.cfg.Commands != nil { // each host's service has its own PID file
 		others = append(others, "external_pid_file")
 	}
-	former, unmanaged, err := f.files.FormerSync(existing.ConfigFile)
+	former, unmanaged, err := f.files.FormerSync(configFile)
 	if err != nil {
 		return err
 	}
@@ -166,13 +166,12 @@ func (f *bootstrapper) keepFormer(existing Existing) error {
 			return err
 		}
 	}
-	return f.files.KeepFormer(existing.ConfigFile, others...)
+	return f.files.KeepFormer(configFile, others...)
 }
 
-// CheckInit checks that initdb accepts InitArgs, for example that the locale exists on this host,
-// and that the guard and the commit module are available. It makes no changes.
-func CheckInit(config Config) error {
-	c, err := config.forCheck()
+// CheckInit implements servercheck.Inspector.
+func (i inspector) CheckInit() error {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return err
 	}
@@ -214,18 +213,9 @@ func initdbErrorMessage(output string) string {
 	return process.LastLine(output)
 }
 
-// Existing describes a server that was not created or run by a controller.
-type Existing struct {
-	// ConfigFile is the path of the server's postgresql.conf if that is outside the data directory,
-	// as on Debian (/etc/postgresql). Its included files are adopted too. Default: the file in
-	// DataDir.
-	ConfigFile string
-}
-
-// CheckExisting returns the error that Adopt would return for the data and its configuration. It
-// makes no changes.
-func CheckExisting(config Config, existing Existing) error {
-	c, err := config.forCheck()
+// CheckExisting implements servercheck.Inspector.
+func (i inspector) CheckExisting(configFile string) error {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return err
 	}
@@ -236,7 +226,7 @@ func CheckExisting(config Config, existing Existing) error {
 	if _, err := c.data.checkAdoptable(); err != nil {
 		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 	}
-	if _, err := c.files.Former(existing.ConfigFile); err != nil {
+	if _, err := c.files.Former(configFile); err != nil {
 		return err
 	}
 	return c.server.requireProtections(c.lifetime, true)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -55,7 +56,7 @@ func TestRestoreToAPointInTime(t *testing.T) {
 		cfg.ReplicationPassword = "another"
 		cfg.Parameters["password_encryption"] = "md5" // the default in PostgreSQL 13
 	})
-	from := pgctl.Backup{
+	from := pitr.Backup{
 		Command:        []string{"cp", "-a", backup + "/.", "{dir}"},
 		RestoreCommand: "cp " + string(place) + "/%f %p",
 		Target:         "name", Value: "before the mistake",
@@ -102,7 +103,7 @@ func TestRestoreCommandFails(t *testing.T) {
 	bare := []string{"sh", "-c", `cp -a "$0/." "$1" && rm "$1"/pg_wal/0*`, backup, "{dir}"}
 
 	b := newNode(t, "b", pgctl.LimitRestore(2, 0, time.Millisecond))
-	from := pgctl.Backup{Command: bare}
+	from := pitr.Backup{Command: bare}
 	requireFault(t, b.Restore(b.ctx(), from), pg.ErrRestoreCommand, b.cfg.DataDir)
 	mark := filepath.Join(b.cfg.DataDir, "mark")
 	b.place(mark, "")
@@ -131,7 +132,7 @@ func TestAgentKilledInRestore(t *testing.T) {
 		a := newPrimary(t, "a")
 		a.sql("INSERT INTO t SELECT generate_series(1, 10)")
 		require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-		from := pgctl.Backup{Command: []string{"cp", "-a", a.cfg.DataDir + "/.", "{dir}"}}
+		from := pitr.Backup{Command: []string{"cp", "-a", a.cfg.DataDir + "/.", "{dir}"}}
 		b := newNode(t, "b")
 		b.useRunner(by)
 		killTest{n: b, by: by, agentJob: agentJob{Work: "restore", Backup: from}, finish: func() {
@@ -171,11 +172,11 @@ func TestAdoptAnExistingServer(t *testing.T) {
 		require.NoError(t, os.Remove(filepath.Join(a.cfg.DataDir, name)))
 	}
 	require.NoError(t, os.Remove(filepath.Join(a.cfg.DataDir, "pg_hba.conf")))
-	existing := pgctl.Existing{ConfigFile: elsewhere}
-	require.NoError(t, pgctl.CheckExisting(a.cfg, existing))
+	configFile := elsewhere
+	require.NoError(t, pgctl.Inspect(a.cfg).CheckExisting(configFile))
 	require.NoFileExists(t, filepath.Join(a.cfg.DataDir, "postgresql.conf"))
-	require.NoError(t, a.Adopt(a.ctx(), existing))
-	require.NoError(t, a.Adopt(a.ctx(), existing), "again")
+	require.NoError(t, a.Adopt(a.ctx(), configFile))
+	require.NoError(t, a.Adopt(a.ctx(), configFile), "again")
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.Equal(t, "7", a.sql("SELECT i FROM t"))
 	require.Equal(t, "5MB", a.sql("SHOW work_mem"))
@@ -184,11 +185,11 @@ func TestAdoptAnExistingServer(t *testing.T) {
 	old, err := os.ReadFile(filepath.Join(a.cfg.DataDir, "pg_hba.conf.old"))
 	require.NoError(t, err)
 	require.Equal(t, "host all all all md5\n", string(old))
-	require.ErrorContains(t, a.Adopt(a.ctx(), existing), "server is running")
+	require.ErrorContains(t, a.Adopt(a.ctx(), configFile), "server is running")
 	b := newNode(t, "b")
 	_, err = b.Clone(b.ctx(), a.up("b"))
 	require.NoError(t, err)
-	require.ErrorContains(t, b.Adopt(b.ctx(), pgctl.Existing{}), "belongs to a standby")
+	require.ErrorContains(t, b.Adopt(b.ctx(), ""), "belongs to a standby")
 }
 
 func TestAdoptRejectsExistingArchiveCommand(t *testing.T) {
@@ -200,11 +201,11 @@ func TestAdoptRejectsExistingArchiveCommand(t *testing.T) {
 	text, err := os.ReadFile(base)
 	require.NoError(t, err)
 	a.place(base, string(text)+"archive_mode = on\narchive_command = 'scp %p elsewhere'\n")
-	requireFault(t, a.Adopt(a.ctx(), pgctl.Existing{}), pg.ErrUnsupported, base)
+	requireFault(t, a.Adopt(a.ctx(), ""), pg.ErrUnsupported, base)
 	require.NoError(t, a.Close())
 	a.cfg.Archive.Command = "true"
 	a.open()
-	require.NoError(t, a.Adopt(a.ctx(), pgctl.Existing{}))
+	require.NoError(t, a.Adopt(a.ctx(), ""))
 	require.True(t, strings.HasPrefix(a.read("pghad.conf"), "# Generated"))
 }
 
@@ -223,14 +224,14 @@ func TestCheckInit(t *testing.T) {
 	n := newNode(t, "n", func(cfg *pgctl.Config) {
 		cfg.InitArgs = []string{"--no-data-checksums", "--wal-segsize=1"}
 	})
-	require.NoError(t, pgctl.CheckInit(n.cfg))
+	require.NoError(t, pgctl.Inspect(n.cfg).CheckInit())
 	require.NoDirExists(t, n.cfg.DataDir)
 	for argument, want := range map[string]string{
 		"--locale=de_XX": "invalid locale name", "--wal-segsize=3": "power of 2", "--encoding=none": "not a valid server encoding name", "--none": "unrecognized option",
 	} {
 		wrong := n.cfg
 		wrong.InitArgs = []string{argument}
-		err := pgctl.CheckInit(wrong)
+		err := pgctl.Inspect(wrong).CheckInit()
 		require.ErrorIs(t, err, pg.ErrParameter)
 		require.ErrorContains(t, err, want)
 	}

@@ -51,7 +51,7 @@ func (f *walFetcher) catchUp(ctx context.Context, up pg.Upstream) error {
 	}
 	// A running server would find the new files at some later time, possibly after Position has
 	// reported the end of its WAL for a vote.
-	if err := f.server.stopWithin(ctx, f.cfg.ReloadTimeout); err != nil {
+	if err := f.server.stopWithin(ctx, f.cfg.timeouts.Reload); err != nil {
 		return err
 	}
 	return gap.install(ctx)
@@ -123,7 +123,7 @@ func (g *walGap) open(ctx context.Context) (err error) {
 	if err := g.findMissing(ctx, g.from.LSN); err != nil {
 		return err
 	}
-	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.SourceTimeout, "timeline history query on "+g.up.Address())
+	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.timeouts.Source, "timeline history query on "+g.up.Address())
 	defer cancel()
 	g.lineage.Timeline = g.upstream.remote.Lineage.Timeline
 	if g.lineage.History, err = fetchHistory(ctx, g.upstream.session, g.up.Address(), g.lineage.Timeline); err != nil {
@@ -170,7 +170,7 @@ func (g *walGap) listMissing(ctx context.Context, from pg.LSN) error {
 			return fmt.Errorf("the server at %s was promoted or replaced while WAL was being fetched", g.up.Address())
 		}
 	}
-	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.SourceTimeout, "check for required WAL")
+	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.timeouts.Source, "check for required WAL")
 	defer cancel()
 	g.missing, err = diagnose.MissingSegments(ctx, w.session, w.geometry, map[string]bool{}, from, w.remote.Flushed)
 	return err
@@ -283,7 +283,7 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 // stream reads the flushed part of a segment from the upstream, and pads it as a WAL receiver would.
 func (g *walGap) stream(ctx context.Context, timeline pg.Timeline, start, end pg.LSN) ([]byte, error) {
 	progress := g.upstream.session.Streamed.Load
-	ctx, cancel := timectx.WhileAdvancing(ctx, g.clock, g.cfg.SourceTimeout, "WAL transfer from "+g.up.Address(), progress)
+	ctx, cancel := timectx.WhileAdvancing(ctx, g.clock, g.cfg.timeouts.Source, "WAL transfer from "+g.up.Address(), progress)
 	defer cancel()
 	flushed, err := g.upstream.session.StreamWAL(ctx, timeline, start, end)
 	if err != nil {

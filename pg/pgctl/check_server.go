@@ -58,10 +58,9 @@ func (c *Controller) requireOwnServer(ctx context.Context, session *client.Sessi
 	return nil
 }
 
-// CheckPassword returns pg.ErrPassword if the running local server has no such role, or has a SCRAM
-// verifier for it that does not match the password. It does not try to log in.
-func CheckPassword(ctx context.Context, config Config, role, password string) error {
-	return withRunningServer(ctx, config, func(c *Controller, session *client.Session) error {
+// CheckPassword implements servercheck.Inspector.
+func (i inspector) CheckPassword(ctx context.Context, role, password string) error {
+	return withRunningServer(ctx, i.config, func(c *Controller, session *client.Session) error {
 		ctx, cancel := c.withStatementTimeout(ctx, "password check")
 		defer cancel()
 		rows, err := session.Rows(ctx, "SELECT rolpassword, rolpassword LIKE 'SCRAM%' FROM pg_authid WHERE rolname ="+client.QuoteLiteral(role))
@@ -80,18 +79,16 @@ func CheckPassword(ctx context.Context, config Config, role, password string) er
 	})
 }
 
-// CheckArchive completes a WAL segment on the running local primary, waits until the server has
-// archived it, fetches it with Archive.RestoreCommand and compares the two. It returns the name of
-// the segment. The error wraps errors.ErrUnsupported if the server is not ready for the test.
-func CheckArchive(ctx context.Context, config Config) (segment string, err error) {
-	err = withRunningServer(ctx, config, func(c *Controller, session *client.Session) error {
+// CheckArchive implements servercheck.Inspector.
+func (i inspector) CheckArchive(ctx context.Context) (segment string, err error) {
+	err = withRunningServer(ctx, i.config, func(c *Controller, session *client.Session) error {
 		row, err := session.Row(ctx, "SELECT pg_is_in_recovery(), current_setting('archive_mode'), reset_val, now() FROM pg_settings WHERE name = 'archive_command'")
 		if err != nil {
 			return err
 		}
 		script, err := host.ReadIfExists(c.statePath(archiveScript))
-		usesScript := strings.HasSuffix(row[2], archiveScript+"'") && script == scriptFor(config.Archive.Command)
-		isInline := strings.HasSuffix(row[2], "\n"+config.Archive.Command) // The agent is from an earlier release.
+		usesScript := strings.HasSuffix(row[2], archiveScript+"'") && script == scriptFor(i.config.Archive.Command)
+		isInline := strings.HasSuffix(row[2], "\n"+i.config.Archive.Command) // The agent is from an earlier release.
 		switch {
 		case err != nil:
 			return err
@@ -140,13 +137,9 @@ func (c *Controller) fetchBack(ctx context.Context, segment string, content []by
 	return nil
 }
 
-// RepairArchiveTimelines ensures that PostgreSQL's default recovery follows the archive up to the
-// running local primary. The segment argument is the result of CheckArchive. It archives the history
-// files that the archive lacks and returns their timelines, and fails if the archive has a later one.
-//
-// The primary's controller does the same in the background after each start or promotion.
-func RepairArchiveTimelines(ctx context.Context, config Config, segment string) (added []pg.Timeline, _ error) {
-	c, err := config.forCheck()
+// RepairArchiveTimelines implements servercheck.Inspector.
+func (i inspector) RepairArchiveTimelines(ctx context.Context, segment string) (added []pg.Timeline, _ error) {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +152,7 @@ func RepairArchiveTimelines(ctx context.Context, config Config, segment string) 
 	if err != nil {
 		return nil, err
 	}
-	reader := c.newArchiveReader(config.Archive.RestoreCommand, []string{segment})
+	reader := c.newArchiveReader(i.config.Archive.RestoreCommand, []string{segment})
 	reader.RetryTime = checkRetryTime
 	if added, err = c.timelines.complete(ctx, timelines, reader); err != nil {
 		return added, err

@@ -25,7 +25,7 @@ func TestArchiveIsReloadedAndChecked(t *testing.T) {
 		require.NoError(t, a.Reconfigure(a.ctx(), pgctl.Settings{Parameters: cfg.Parameters, HBA: cfg.HBA, Archive: &cfg.Archive, Reload: true}))
 	}
 	check := func() error {
-		_, err := pgctl.CheckArchive(a.ctx(), cfg)
+		_, err := pgctl.Inspect(cfg).CheckArchive(a.ctx())
 		return err
 	}
 	place.command(&cfg)
@@ -67,9 +67,9 @@ func TestPasswordIsNormalized(t *testing.T) {
 	a.sql("CREATE ROLE nobody; ALTER DATABASE postgres SET role = nobody; ALTER DATABASE postgres SET exit_on_error = on")
 	_, err := a.Identify(a.ctx(), pg.Upstream{Host: "127.0.0.1", Port: a.cfg.Port})
 	require.NoError(t, err)
-	require.NoError(t, pgctl.CheckPassword(a.ctx(), a.cfg, "replicator", password))
-	require.ErrorIs(t, pgctl.CheckPassword(a.ctx(), a.cfg, "replicator", "other"), pg.ErrPassword)
-	require.ErrorIs(t, pgctl.CheckPassword(a.ctx(), a.cfg, "missing", password), pg.ErrPassword)
+	require.NoError(t, pgctl.Inspect(a.cfg).CheckPassword(a.ctx(), "replicator", password))
+	require.ErrorIs(t, pgctl.Inspect(a.cfg).CheckPassword(a.ctx(), "replicator", "other"), pg.ErrPassword)
+	require.ErrorIs(t, pgctl.Inspect(a.cfg).CheckPassword(a.ctx(), "missing", password), pg.ErrPassword)
 }
 
 // TestChecksIgnoreAnotherServer covers a stopped node whose socket another server has taken.
@@ -82,8 +82,8 @@ func TestChecksIgnoreAnotherServer(t *testing.T) {
 	cfg := a.cfg
 	cfg.SocketDir = other.cfg.StateDir
 	cfg.Port = other.cfg.Port
-	require.ErrorIs(t, pgctl.CheckPassword(a.ctx(), cfg, "missing", ""), pg.ErrNotRunning)
-	_, err := pgctl.CheckArchive(a.ctx(), cfg)
+	require.ErrorIs(t, pgctl.Inspect(cfg).CheckPassword(a.ctx(), "missing", ""), pg.ErrNotRunning)
+	_, err := pgctl.Inspect(cfg).CheckArchive(a.ctx())
 	require.ErrorIs(t, err, pg.ErrNotRunning)
 }
 
@@ -93,9 +93,9 @@ func TestCheckReplicationRules(t *testing.T) {
 		"hostssl all postgres all cert", "hostssl shop replicator all scram-sha-256 clientcert=verify-ca", "host shop app,replicator all md5",
 		"host all +staff all md5", "host other replicator all md5",
 	}}
-	open, ignored := pgctl.CheckReplicationRules(cfg)
+	open, ignored := pgctl.Inspect(cfg).CheckReplicationRules()
 	require.Empty(t, append(open, ignored...))
 	cfg.RequireSSL, cfg.SSLCert = true, "node.crt"
-	open, ignored = pgctl.CheckReplicationRules(cfg)
+	open, ignored = pgctl.Inspect(cfg).CheckReplicationRules()
 	require.Equal(t, [][]string{cfg.HBA[2:3], cfg.HBA[4:]}, [][]string{open, ignored})
 }

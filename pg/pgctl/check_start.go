@@ -7,11 +7,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// CheckStart is like Check, but reports only what would keep a controller or its existing server
-// from starting. It ignores a layout that cannot be re-cloned, and a failure of the trial itself,
-// such as a full temporary directory.
-func CheckStart(config Config) error {
-	c, err := config.forCheck()
+// CheckStart implements servercheck.Inspector.
+func (i inspector) CheckStart() error {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return err
 	}

@@ -250,7 +250,7 @@ func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 		return err
 	}
 	defer s.Close()
-	asked, cancel := timectx.With(ctx, c.clock, c.cfg.SourceTimeout, "size query on the clone source")
+	asked, cancel := timectx.With(ctx, c.clock, c.cfg.timeouts.Source, "size query on the clone source")
 	defer cancel()
 	sizes, err := swap.Sizes(asked, s)
 	if cause := context.Cause(ctx); cause != nil {

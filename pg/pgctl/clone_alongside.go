@@ -70,7 +70,7 @@ func (c *besideCloner) stopForCopy(ctx context.Context) error {
 	if server == nil {
 		return c.server.drain(ctx)
 	}
-	return c.server.stopWithin(ctx, c.cfg.ReloadTimeout)
+	return c.server.stopWithin(ctx, c.cfg.timeouts.Reload)
 }
 
 func (c *besideCloner) takeBack(ctx context.Context) error {

@@ -17,7 +17,7 @@ func TestCloneReservesWAL(t *testing.T) {
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.Parameters["wal_keep_size"] = "0" })
 	var first string
 	b := newNode(t, "b", func(cfg *pgctl.Config) {
-		cfg.Effects.Before = func(name string) {
+		cfg.Hooks().Before = func(name string) {
 			if name != "run pg_basebackup" {
 				return
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -67,11 +68,11 @@ func newNode(tb testing.TB, name string, edit ...func(*pgctl.Config)) *node {
 		InitArgs:            usualInitArgs(),
 		NoCommitModule:      true,            // see withModule
 		NoGuard:             true,            // see underGuard
-		ConnectTimeout:      testTimeout / 3, // connecting can be slow on a busy host
 		SelfCheckTimeout:    testTimeout / 3, // a check that must time out uses shortCtx
 		HBA:                 []string{"local all client trust"},
 		Logger:              slog.New(slog.NewTextHandler(tb.Output(), &slog.HandlerOptions{Level: slog.LevelError + 1})),
 	}
+	cfg.Timeouts().Connect = testTimeout / 3 // connecting can be slow on a busy host
 	for _, change := range edit {
 		change(&cfg)
 	}
@@ -142,7 +143,7 @@ func (n *node) sql(statement string) string {
 // requested, but it replays nothing further after that.
 func (n *node) replayIsPaused() bool {
 	n.tb.Helper()
-	version, err := pgctl.Version(n.cfg.BinDir)
+	version, err := bindir.Version(n.cfg.BinDir)
 	require.NoError(n.tb, err)
 	if version < 140000 {
 		return n.sql("SELECT pg_is_wal_replay_paused()") == "t"
@@ -206,7 +207,7 @@ func (n *node) requireSync(standby string) {
 }
 
 // longKillAfter lets Status wait for the children of a killed postmaster, even on a busy host.
-func longKillAfter(cfg *pgctl.Config) { cfg.KillAfter = testTimeout / 3 }
+func longKillAfter(cfg *pgctl.Config) { cfg.Timeouts().KillAfter = testTimeout / 3 }
 
 // kill9 sends SIGKILL to the postmaster and returns its PID.
 func (n *node) kill9() int {

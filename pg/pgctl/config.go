@@ -15,6 +15,7 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
@@ -101,8 +102,8 @@ type Config struct {
 	Ident []string
 	// InitArgs holds additional initdb arguments. --no-data-checksums is accepted with every
 	// PostgreSQL version. Unless the arguments choose otherwise, a new cluster has data checksums, the
-	// encoding UTF8 and DefaultLocale. A locale such as de_DE.ISO-8859-1 also chooses its encoding. The
-	// default locale is C with another encoding, and on a host that lacks DefaultLocale.
+	// encoding UTF8 and conf.DefaultLocale. A locale such as de_DE.ISO-8859-1 also chooses its encoding. The
+	// default locale is C with another encoding, and on a host that lacks conf.DefaultLocale.
 	InitArgs []string
 	// InitSQL returns statements that Init runs as the superuser in the new cluster, in order and
 	// each in its own transaction. Default: none.
@@ -154,50 +155,11 @@ type Config struct {
 	// how long a silently dropped connection can prevent a standby from streaming again, and should
 	// be shorter than the time that other nodes wait for the standby. Default: 8 s.
 	StreamTimeout time.Duration
-	// ConnectTimeout is the timeout for one connection attempt. Default: 2 s.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	ConnectTimeout time.Duration
-	// StatementTimeout is the timeout for short controller queries. The session is closed when it
-	// expires. Default: 2 s.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	StatementTimeout time.Duration
 	// SelfCheckTimeout is the timeout for SelfCheck. Default: 2 s.
 	SelfCheckTimeout time.Duration
-	// ReloadTimeout is how long to wait for a reloaded setting to take effect. Default: 10 s.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	ReloadTimeout time.Duration
-	// KillAfter is how long an immediate shutdown waits before it sends SIGKILL. Default: 500 ms.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	KillAfter time.Duration
 	// FencePatience is how long Fence waits for the walreceiver to exit before terminating it.
 	// Fence restarts the server after ten times this duration without progress. Default: 200 ms.
 	FencePatience time.Duration
-	// YieldPatience is how long Yield waits for standbys other than the switchover target. Yield
-	// waits once before the shutdown, to find out which standbys are keeping up, and once more when
-	// the shutdown depends on their walsenders, before it terminates them. The target has five times
-	// as long to catch up, and ten times as long during the shutdown. Default: 300 ms.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	YieldPatience time.Duration
-	// PromoteTimeout is how long a promotion may make no progress once it has begun. It also limits
-	// the wait for client sessions to exit before a promotion. Default: 1 min.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	PromoteTimeout time.Duration
-	// SourceTimeout is how long a rewind, clone or CatchUp waits for a response or for more data from
-	// its source, and how long Rewind waits for the source's first checkpoint on its current timeline.
-	// A copy may wait 30 times as long for work that it cannot observe. Default: 1 min.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	SourceTimeout time.Duration
-	// Poll is the polling interval for conditions that provide no notification. Default: 5 ms.
-	//
-	// Deprecated: The default is suitable for all servers. The field is still honored.
-	Poll time.Duration
 
 	// Commands, if set, start and stop the server instead of this process, for example through a
 	// systemd unit.
@@ -209,20 +171,45 @@ type Config struct {
 	// process dies or hangs, the primary then keeps running after a failover.
 	NoGuard bool
 
-	// Effects holds hooks that are called around each of the controller's side effects. Default: no
-	// hooks.
-	Effects Effects `json:"-"`
 	// Clock is used for all timers and timeouts. Default: the real clock.
 	Clock clock.Clock
 	// Logger receives the controller's log messages. Default: messages are discarded.
 	Logger *slog.Logger
 
 	account   host.User    // resolved User
-	effects   host.Effects // converted from Effects
+	effects   host.Effects // hooks around each side effect, for tests
 	unguarded error        // why the default guard cannot work, or nil
 	version   int          // version of BinDir, as server_version_num
 
+	timeouts      timeouts
 	restoreLimits restoreLimits
+}
+
+// timeouts suit all servers, so only tests change them.
+type timeouts struct {
+	// Connect is the timeout for one connection attempt. Default: 2 s.
+	Connect time.Duration
+	// Statement is the timeout for short controller queries. The session is closed when it
+	// expires. Default: 2 s.
+	Statement time.Duration
+	// Reload is how long to wait for a reloaded setting to take effect. Default: 10 s.
+	Reload time.Duration
+	// KillAfter is how long an immediate shutdown waits before it sends SIGKILL. Default: 500 ms.
+	KillAfter time.Duration
+	// Yield is how long Yield waits for standbys other than the switchover target. Yield
+	// waits once before the shutdown, to find out which standbys are keeping up, and once more when
+	// the shutdown depends on their walsenders, before it terminates them. The target has five times
+	// as long to catch up, and ten times as long during the shutdown. Default: 300 ms.
+	Yield time.Duration
+	// Promote is how long a promotion may make no progress once it has begun. It also limits
+	// the wait for client sessions to exit before a promotion. Default: 1 min.
+	Promote time.Duration
+	// Source is how long a rewind, clone or CatchUp waits for a response or for more data from
+	// its source, and how long Rewind waits for the source's first checkpoint on its current timeline.
+	// A copy may wait 30 times as long for work that it cannot observe. Default: 1 min.
+	Source time.Duration
+	// Poll is the polling interval for conditions that provide no notification. Default: 5 ms.
+	Poll time.Duration
 }
 
 // maxSocketPath is the maximum length of a Unix socket path in struct sockaddr_un, excluding the
@@ -235,36 +222,35 @@ var hostName = regexp.MustCompile(`^[^\x00-\x1f']+$`)
 // directory.
 func (cfg Config) complete() (Config, error) {
 	cfg.defaults()
-	if cfg.BinDir == "" || strings.Contains(cfg.BinDir, majorPlaceholder) {
+	if cfg.BinDir == "" || strings.Contains(cfg.BinDir, bindir.Placeholder) {
 		dir, err := cfg.findBinaries()
 		if err != nil {
 			return cfg, err
 		}
 		cfg.BinDir = dir
 	}
-	if err := checkBinaries(cfg.BinDir); err != nil {
+	if err := bindir.Check(cfg.BinDir); err != nil {
 		return cfg, err
 	}
 	var err error
-	if cfg.version, err = Version(cfg.BinDir); err != nil {
+	if cfg.version, err = bindir.Version(cfg.BinDir); err != nil {
 		return cfg, err
 	}
-	if cfg.version/10000 < minVersion {
+	if cfg.version/10000 < bindir.MinMajor {
 		return cfg, &pg.FaultError{
 			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("the binaries are PostgreSQL %d", cfg.version/10000),
-			Remedy: fmt.Sprintf("version %d or later is required; set Config.BinDir to its binaries", minVersion),
+			Remedy: fmt.Sprintf("version %d or later is required; set Config.BinDir to its binaries", bindir.MinMajor),
 		}
 	}
-	if cfg.version/10000 > maxVersion {
+	if cfg.version/10000 > bindir.MaxMajor {
 		return cfg, &pg.FaultError{
 			Kind: pg.ErrUnsupported, Path: cfg.BinDir, Err: fmt.Errorf("the binaries are PostgreSQL %d, which this version of pghad does not support", cfg.version/10000),
-			Remedy: fmt.Sprintf("install PostgreSQL %d to %d and set Config.BinDir to its binaries, or upgrade pghad", minVersion, maxVersion),
+			Remedy: fmt.Sprintf("install PostgreSQL %d to %d and set Config.BinDir to its binaries, or upgrade pghad", bindir.MinMajor, bindir.MaxMajor),
 		}
 	}
 	if cfg.account, err = host.LookupUser(cfg.User); err != nil {
 		return cfg, err
 	}
-	cfg.effects = host.Effects(cfg.Effects)
 	cfg.account.Effects = cfg.effects
 	if err := cfg.checkPaths(); err != nil {
 		return cfg, err
@@ -301,17 +287,17 @@ func (cfg *Config) defaults() {
 		}
 	}
 	for field, value := range map[*time.Duration]time.Duration{
-		&cfg.StreamTimeout:    8 * time.Second,
-		&cfg.ConnectTimeout:   2 * time.Second,
-		&cfg.StatementTimeout: 2 * time.Second,
-		&cfg.SelfCheckTimeout: 2 * time.Second,
-		&cfg.ReloadTimeout:    10 * time.Second,
-		&cfg.KillAfter:        500 * time.Millisecond,
-		&cfg.FencePatience:    200 * time.Millisecond,
-		&cfg.YieldPatience:    300 * time.Millisecond,
-		&cfg.PromoteTimeout:   time.Minute,
-		&cfg.SourceTimeout:    time.Minute,
-		&cfg.Poll:             5 * time.Millisecond,
+		&cfg.StreamTimeout:      8 * time.Second,
+		&cfg.timeouts.Connect:   2 * time.Second,
+		&cfg.timeouts.Statement: 2 * time.Second,
+		&cfg.SelfCheckTimeout:   2 * time.Second,
+		&cfg.timeouts.Reload:    10 * time.Second,
+		&cfg.timeouts.KillAfter: 500 * time.Millisecond,
+		&cfg.FencePatience:      200 * time.Millisecond,
+		&cfg.timeouts.Yield:     300 * time.Millisecond,
+		&cfg.timeouts.Promote:   time.Minute,
+		&cfg.timeouts.Source:    time.Minute,
+		&cfg.timeouts.Poll:      5 * time.Millisecond,
 	} {
 		if *field <= 0 {
 			*field = value
@@ -438,8 +424,8 @@ func (cfg *Config) runner() process.Config {
 		Commands:  (*process.Commands)(cfg.Commands),
 		Guard:     (*process.Guard)(cfg.Guard),
 		Verify:    conf.CheckArguments,
-		Poll:      cfg.Poll,
-		KillAfter: cfg.KillAfter,
+		Poll:      cfg.timeouts.Poll,
+		KillAfter: cfg.timeouts.KillAfter,
 		Effects:   cfg.effects,
 		Clock:     cfg.Clock,
 		Logger:    cfg.Logger,
@@ -470,7 +456,7 @@ func (cfg *Config) files(archiveCommand string) conf.Config {
 		ArchiveCommand:   archiveCommand,
 		ArchiveTimeout:   cfg.Archive.Timeout,
 		Service:          cfg.Commands != nil,
-		ConnectTimeout:   cfg.ConnectTimeout,
+		ConnectTimeout:   cfg.timeouts.Connect,
 		StreamTimeout:    cfg.StreamTimeout,
 		Logger:           cfg.Logger,
 		ExtraSocketDirs:  cfg.ExtraSocketDirs,

@@ -8,6 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -101,7 +103,7 @@ func TestOldBinariesAreRefused(t *testing.T) {
 		script := "#!/bin/sh\necho 'postgres (PostgreSQL) 12.22'\n"
 		require.NoError(t, testbed.WriteExecutable(filepath.Join(cfg.BinDir, name), []byte(script)))
 	}
-	version, err := pgctl.Version(cfg.BinDir)
+	version, err := bindir.Version(cfg.BinDir)
 	require.NoError(t, err)
 	require.Equal(t, 120022, version)
 	_, err = pgctl.New(cfg)
@@ -111,10 +113,10 @@ func TestOldBinariesAreRefused(t *testing.T) {
 
 func TestManaged(t *testing.T) {
 	t.Parallel()
-	require.True(t, pgctl.Managed("primary_conninfo"))
-	require.True(t, pgctl.Managed("Synchronous_Standby_Names"))
-	require.False(t, pgctl.Managed("synchronous_commit"))
-	require.False(t, pgctl.Managed("work_mem"))
+	require.True(t, conf.IsManaged("primary_conninfo"))
+	require.True(t, conf.IsManaged("Synchronous_Standby_Names"))
+	require.False(t, conf.IsManaged("synchronous_commit"))
+	require.False(t, conf.IsManaged("work_mem"))
 }
 
 // TestCheck verifies that Check reports the same errors as New and creates nothing.

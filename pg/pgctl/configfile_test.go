@@ -19,7 +19,7 @@ func TestRevisionIsWrittenLast(t *testing.T) {
 	var mu sync.Mutex
 	var written []string
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		cfg.Effects.After = func(name string) {
+		cfg.Hooks().After = func(name string) {
 			if name == "write pg_hba.conf" || name == "write pghad.conf" {
 				mu.Lock()
 				defer mu.Unlock()

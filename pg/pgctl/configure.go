@@ -109,7 +109,7 @@ func (c *configuration) finishChange(ctx context.Context) error {
 // It cannot check a standby that accepts no session, and returns nil. The settings that protect
 // commits take effect there through a restart; see neverHadOtherUpstream and isSealed.
 func (c *configuration) awaitRevision(ctx context.Context, server *postmaster, want conf.State) error {
-	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "configuration reload")
+	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.timeouts.Reload, "configuration reload")
 	defer cancel()
 	var last error
 	for {
@@ -231,7 +231,7 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 	err = errors.Join(err, c.use(before))
 	// If this rollback is interrupted, the next change completes it, using the values restored
 	// above.
-	back, cancel := timectx.With(context.WithoutCancel(ctx), c.clock, c.cfg.ReloadTimeout, "rollback to the previous configuration")
+	back, cancel := timectx.With(context.WithoutCancel(ctx), c.clock, c.cfg.timeouts.Reload, "rollback to the previous configuration")
 	defer cancel()
 	if backErr := c.change(back, func(*conf.State) {}); backErr != nil {
 		err = fmt.Errorf("%w; the previous configuration will be restored by the next change (%w)", err, backErr)
@@ -355,11 +355,11 @@ func (c *configuration) restoreOverridden(names []string) {
 	}
 	c.log.Error("managed settings were overridden; restoring them", "names", found)
 	c.tasks.Go(func() {
-		ctx, cancel := timectx.With(c.lifetime, c.clock, 2*c.cfg.ReloadTimeout, "restore of managed settings")
+		ctx, cancel := timectx.With(c.lifetime, c.clock, 2*c.cfg.timeouts.Reload, "restore of managed settings")
 		defer cancel()
 		if err := c.reapply(ctx); err != nil && c.lifetime.Err() == nil {
 			c.log.Error("could not restore overridden managed settings", "names", found, "error", err.Error())
-			_ = timectx.Sleep(c.lifetime, c.clock, c.cfg.ReloadTimeout) // returns early on Close
+			_ = timectx.Sleep(c.lifetime, c.clock, c.cfg.timeouts.Reload) // returns early on Close
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			if c.overridden == found {

@@ -28,7 +28,7 @@ const cancelInterval = 2 * time.Second
 // resolve cancels conflicting queries until replay is no longer blocked. The caller must hold the
 // operation lock.
 func (c *conflicts) resolve(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.ReloadTimeout, "wait for queries that conflict with replay")
+	ctx, cancel := timectx.With(ctx, c.clock, c.cfg.timeouts.Reload, "wait for queries that conflict with replay")
 	defer cancel()
 	free := 0
 	for {
@@ -47,7 +47,7 @@ func (c *conflicts) resolve(ctx context.Context) error {
 		default:
 			free++
 		}
-		if err := timectx.Sleep(ctx, c.clock, c.cfg.Poll); err != nil {
+		if err := timectx.Sleep(ctx, c.clock, c.cfg.timeouts.Poll); err != nil {
 			return fmt.Errorf("could not cancel queries that conflict with replay: %w", err)
 		}
 	}

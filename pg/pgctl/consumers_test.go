@@ -12,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -21,7 +22,7 @@ func withLogical(cfg *pgctl.Config) { cfg.Parameters["wal_level"] = "logical" }
 
 func needFailoverSlots(t *testing.T) {
 	t.Helper()
-	version, err := pgctl.Version(needPostgres(t))
+	version, err := bindir.Version(needPostgres(t))
 	require.NoError(t, err)
 	if version < 170000 {
 		t.Skip("failover slots require PostgreSQL 17")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
@@ -338,11 +339,9 @@ func Check(config Config) error {
 	})
 }
 
-// CheckTLS checks that the other servers in the cluster can connect to this server at the given
-// address when Config.RequireSSL is set. It returns an error if ssl is off or if the other servers
-// would reject the certificate.
-func CheckTLS(config Config, address string) error {
-	c, err := config.forCheck()
+// CheckTLS implements servercheck.Inspector.
+func (i inspector) CheckTLS(address string) error {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return err
 	}
@@ -350,21 +349,18 @@ func CheckTLS(config Config, address string) error {
 	return c.files.CheckTLS(address, c.cfg.Clock.Now())
 }
 
-// CertificateFile returns the path of the certificate that the server presents to clients. It
-// returns "" if ssl is off or the path is not known yet.
-func CertificateFile(config Config) (string, error) {
+// CertificateFile implements servercheck.Inspector.
+func (i inspector) CertificateFile() (string, error) {
 	// An agent calls this periodically, so it skips the validation, which runs PostgreSQL's binaries.
-	config.defaults()
-	files := conf.Files{Config: config.files(""), Parameters: config.Parameters}
+	i.config.defaults()
+	files := conf.Files{Config: i.config.files(""), Parameters: i.config.Parameters}
 	path, _, err := files.Certificate()
 	return path, err
 }
 
-// CheckUpstream checks that this server could replicate from the given running server. It tests the
-// connection, the replication role and the major version. If there is no local data yet, it also
-// checks the disk space for a clone.
-func CheckUpstream(ctx context.Context, config Config, up pg.Upstream) error {
-	c, err := config.forCheck()
+// CheckUpstream implements servercheck.Inspector.
+func (i inspector) CheckUpstream(ctx context.Context, up pg.Upstream) error {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return err
 	}
@@ -438,7 +434,7 @@ func (c *Controller) Close() error {
 // forCheck validates the configuration and returns a controller that has not touched any file or
 // process. The caller must call its end function.
 func (cfg Config) forCheck() (*Controller, error) {
-	cfg.Effects = Effects{}
+	cfg.effects = host.Effects{}
 	completed, err := cfg.complete()
 	if err != nil {
 		return nil, err

@@ -145,7 +145,7 @@ func TestLocationsOfARunningServer(t *testing.T) {
 	restart("")
 	require.Equal(t, a.cfg.DataDir+"/pg_hba.conf", a.sql("SHOW hba_file"))
 
-	a.cfg.ReloadTimeout = time.Second
+	a.cfg.Timeouts().Reload = time.Second
 	restart("-c hba_file=$PWD/other")
 	require.Error(t, a.SetSync(a.ctx(), pg.SyncSetting{}), "the controller could not close client access")
 }

@@ -39,10 +39,10 @@ var periodicChecks = map[string]periodicCheck{
 	"warnings":   {func(ctx context.Context, a, _ *node) { _, _ = a.Warnings(ctx) }, 2, 1},
 	"archive":    {func(ctx context.Context, a, _ *node) { _ = a.CheckArchiveQueue(ctx) }, 2, 1},
 	"fitness":    {func(ctx context.Context, a, _ *node) { _, _ = a.CheckFitness(ctx, "localhost", nil) }, 2, 3},
-	"password":   {func(ctx context.Context, a, _ *node) { _ = pgctl.CheckPassword(ctx, a.cfg, "client", "") }, 2, 1},
+	"password":   {func(ctx context.Context, a, _ *node) { _ = pgctl.Inspect(a.cfg).CheckPassword(ctx, "client", "") }, 2, 1},
 	"warming":    {func(ctx context.Context, a, _ *node) { _, _ = a.Connect(ctx, "") }, 2, 1},
 	// A new controller has no backoff yet.
-	"rewind access": {func(ctx context.Context, a, b *node) { _ = pgctl.CheckUpstream(ctx, b.cfg, a.up("b")) }, 2, 1},
+	"rewind access": {func(ctx context.Context, a, b *node) { _ = pgctl.Inspect(b.cfg).CheckUpstream(ctx, a.up("b")) }, 2, 1},
 	"identification": {func(ctx context.Context, a, b *node) {
 		_, _ = b.Identify(ctx, a.up("b"))
 		require.NoError(b.tb, b.Close())
@@ -162,7 +162,7 @@ func TestCostOfHangingSessionTests(t *testing.T) {
 	a := newPrimary(t, "a")
 	postmaster := a.status().Postgres
 	a.hang(a.versionFile("postgres"))
-	a.cfg.ConnectTimeout = time.Millisecond // The fifth test would begin 256 ms after the fourth.
+	a.cfg.Timeouts().Connect = time.Millisecond // The fifth test would begin 256 ms after the fourth.
 	a.reopen()
 	a.await("four tests", func() bool {
 		a.CheckSessions()
@@ -180,7 +180,7 @@ func TestCostOfHangingSessionTests(t *testing.T) {
 func TestCostOfHangingDatabases(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) { cfg.ConnectTimeout = 0 })
+	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) { cfg.Timeouts().Connect = 0 })
 	postmaster := a.status().Postgres
 	databases := []string{"shop0", "shop1", "shop2"}
 	var files []string
@@ -212,7 +212,7 @@ func TestCostOfInvalidConfiguration(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	var runs atomic.Int64
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		cfg.Effects.Before = func(name string) {
+		cfg.Hooks().Before = func(name string) {
 			if name == "run postgres" {
 				runs.Add(1)
 			}

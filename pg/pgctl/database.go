@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
 )
@@ -79,7 +80,7 @@ func (s *sessions) findSubstitute(ctx context.Context) (string, error) {
 // only while client access is closed, because commits may then depend on a rewind, which needs the
 // database. Otherwise it reports the problem and leaves the name to the administrator.
 func (r *replicationRole) restoreDatabase(ctx context.Context, s *client.Session) error {
-	name := pg.QuoteIdentifier(r.cfg.Database)
+	name := pgquote.Identifier(r.cfg.Database)
 	rows, err := s.Rows(ctx, "SELECT datallowconn AND datconnlimit <> -2 FROM pg_database WHERE datname ="+client.QuoteLiteral(r.cfg.Database))
 	switch {
 	case err != nil:

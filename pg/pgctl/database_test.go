@@ -16,7 +16,7 @@ import (
 func TestControllerDatabaseIsDropped(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) { cfg.StatementTimeout = testTimeout / 3 })
+	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) { cfg.Timeouts().Statement = testTimeout / 3 })
 	b := newStandby(t, "b", a)
 	administer := func(statement string) {
 		t.Helper()

@@ -34,7 +34,7 @@ func (f *fencer) replayAll(ctx context.Context, lease pg.Warrant) error {
 			work = &fenceRun{c: f, since: f.clock.Now()}
 			continue
 		}
-		if err := timectx.Sleep(ctx, f.clock, f.cfg.Poll); err != nil {
+		if err := timectx.Sleep(ctx, f.clock, f.cfg.timeouts.Poll); err != nil {
 			return fmt.Errorf("replay all local WAL: %w; %s", err, work.blocker())
 		}
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -84,10 +85,10 @@ func (n *node) lead(setting pg.SyncSetting) {
 // killingEffects returns hooks that kill this process just before the side effect with the given
 // number. If the pause argument is positive, the hooks instead kill the process that long after the
 // first tool is started.
-func killingEffects(at int, pause time.Duration) (effects pgctl.Effects, armed *atomic.Bool) {
+func killingEffects(at int, pause time.Duration) (effects host.Effects, armed *atomic.Bool) {
 	armed = new(atomic.Bool)
 	var count atomic.Int64
-	return pgctl.Effects{Before: func(name string) {
+	return host.Effects{Before: func(name string) {
 		switch {
 		case !armed.Load():
 		case pause > 0 && strings.HasPrefix(name, "run ") && count.Add(1) == 1:

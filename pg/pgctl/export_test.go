@@ -5,8 +5,18 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
 )
+
+// CheckSettings is the validation that Reconfigure performs first.
+func CheckSettings(s Settings) error { return checkSettings(s) }
+
+// Timeouts returns the timeouts that only tests change.
+func (cfg *Config) Timeouts() *timeouts { return &cfg.timeouts }
+
+// Hooks returns the hooks that are called around each side effect.
+func (cfg *Config) Hooks() *host.Effects { return &cfg.effects }
 
 // BeginOperation starts an operation that lasts until done is called.
 func (c *Controller) BeginOperation(ctx context.Context) (done func(), err error) {

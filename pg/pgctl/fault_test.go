@@ -233,7 +233,7 @@ func TestPermissionFaults(t *testing.T) {
 	a := newPrimary(t, "a")
 	setTimeout := func(timeout time.Duration) {
 		require.NoError(t, a.Close())
-		a.cfg.ReloadTimeout = timeout
+		a.cfg.Timeouts().Reload = timeout
 		a.open()
 	}
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))

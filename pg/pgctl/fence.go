@@ -66,7 +66,7 @@ func (f *fencer) fence(ctx context.Context) error {
 			f.gate.endSlotSync(ctx)
 			return nil
 		}
-		if err := timectx.Sleep(ctx, f.clock, f.cfg.Poll); err != nil {
+		if err := timectx.Sleep(ctx, f.clock, f.cfg.timeouts.Poll); err != nil {
 			return fmt.Errorf("%w; %s", err, work.blocker())
 		}
 	}
@@ -81,7 +81,7 @@ func (f *fencer) clearUpstream(ctx context.Context, server *postmaster) error {
 		return err
 	}
 	if found || f.settings.current().Withdrawn {
-		if err := f.server.stopWithin(ctx, f.cfg.PromoteTimeout); err != nil {
+		if err := f.server.stopWithin(ctx, f.cfg.timeouts.Promote); err != nil {
 			return err
 		}
 		return f.launcher.startStandby(ctx, pg.Upstream{})

@@ -201,7 +201,7 @@ func (f *fitnessChecks) visit(ctx context.Context, purpose client.Purpose, datab
 	if err != nil {
 		return "", err
 	}
-	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.ConnectTimeout, "test login")
+	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.timeouts.Connect, "test login")
 	defer cancel()
 	// Those commands wait 5 s for other sessions to end.
 	parameters := overlay(settings, map[string]string{"user": f.cfg.Superuser, "database": database, "statement_timeout": "4s"})

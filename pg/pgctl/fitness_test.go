@@ -112,7 +112,7 @@ func TestHangingLoginLeavesNoBackend(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("only Linux identifies the backend")
 	}
-	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) { cfg.ConnectTimeout = 0 })
+	a := newPrimary(t, "a", withTemplates, func(cfg *pgctl.Config) { cfg.Timeouts().Connect = 0 })
 	a.sql("CREATE DATABASE shop")
 	conn, err := pgconn.Connect(a.ctx(), fmt.Sprintf("host=%s port=%d user=postgres dbname=shop sslmode=disable", a.cfg.StateDir, a.cfg.Port))
 	require.NoError(t, err)

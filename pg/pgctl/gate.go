@@ -60,7 +60,7 @@ func (g *gate) openGate(ctx context.Context) error {
 // already closed. It has a timeout, so that a session that is stuck in an uninterruptible system
 // call cannot block a promotion forever. The caller must hold the operation lock.
 func (g *gate) closeGate(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.PromoteTimeout, "wait for client sessions to exit")
+	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.timeouts.Promote, "wait for client sessions to exit")
 	defer cancel()
 	if s := g.settings.current(); s.GateOpen || g.config.showsRevision(ctx, s) != nil {
 		if err := g.config.change(ctx, func(s *conf.State) { s.GateOpen = false }); err != nil {
@@ -140,7 +140,7 @@ func (g *gate) endSessionsOn(ctx context.Context, session *client.Session, what,
 		if len(rows) == 0 {
 			return nil
 		}
-		if err := timectx.Sleep(ctx, g.clock, min(g.cfg.Poll, time.Millisecond)); err != nil {
+		if err := timectx.Sleep(ctx, g.clock, min(g.cfg.timeouts.Poll, time.Millisecond)); err != nil {
 			return fmt.Errorf("%s: %d still running: %w", what, len(rows), err)
 		}
 	}

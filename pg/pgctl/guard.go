@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"time"
 
 	"github.com/pghad/pghad/internal/guard/guardcmd"
-	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/process"
 )
 
@@ -34,9 +32,9 @@ func init() { //nolint:gochecknoinits // a program that had to call a function c
 // with the stop command. The guard runs as long as the server does, even without a controller. It is
 // available only on Linux.
 type Guard struct {
-	// Program is the path of pghad-guard. Default: the result of FindGuard. If that finds nothing,
-	// the current executable is started again as the guard. Its main function does not run, but
-	// package initializers may, with an empty environment.
+	// Program is the path of pghad-guard. Default: the one in the directory of this executable, or
+	// in PATH. If there is none, this executable is started again as the guard. Its main function
+	// does not run, but package initializers may, with an empty environment.
 	Program string
 	// Watchdog is a watchdog device, such as /dev/watchdog, that resets the host if it hangs while
 	// the server is writable. Default: none.
@@ -44,9 +42,6 @@ type Guard struct {
 	// WatchdogTimeout is the device's timeout, in whole seconds. It must be well below the shortest
 	// time that normally remains until the deadline from SetDeadline. Default: 5 s.
 	WatchdogTimeout time.Duration
-	// WatchdogMargin is the maximum time between the deadline and the reset. Default: KillAfter + 1
-	// s.
-	WatchdogMargin time.Duration
 }
 
 // completeGuard locates the guard binary and validates the guard's settings.
@@ -65,7 +60,7 @@ func (cfg *Config) completeGuard() error {
 	}
 	found := *cmp.Or(explicit, &Guard{})
 	if found.Program == "" {
-		found.Program = cmp.Or(FindGuard(), process.Self)
+		found.Program = cmp.Or(process.FindGuard(), process.Self)
 	}
 	info, err := os.Stat(found.Program)
 	switch {
@@ -90,40 +85,3 @@ func (cfg *Config) guardObstacle() error {
 	}
 	return nil
 }
-
-// FindGuard returns the path of pghad-guard, or "" if it is not found. It searches the directory of
-// this executable and then PATH.
-func FindGuard() string {
-	if self, err := os.Executable(); err == nil {
-		beside := filepath.Join(filepath.Dir(self), guardName)
-		if _, err := os.Stat(beside); err == nil {
-			return beside
-		}
-	}
-	path, err := exec.LookPath(guardName)
-	if err != nil {
-		return ""
-	}
-	return path
-}
-
-// Running returns the PID of the PostgreSQL server that is running on a data directory, or zero if
-// there is none. After an error, a server may or may not be running.
-func Running(dataDir string) (pid int, err error) { return process.Running(dataDir) }
-
-// Managed reports whether only the controller may set a PostgreSQL parameter. Such a parameter is
-// rejected in Config.Parameters.
-func Managed(name string) bool { return conf.IsManaged(name) }
-
-// DataDirOf returns the data_directory setting of a configuration file, or "" if it is not set.
-func DataDirOf(configFile string) (string, error) { return conf.DataDirOf(configFile) }
-
-// CheckServiceFile checks the configuration file that a service uses to start the server (see
-// Commands). The file must be the data directory's postgresql.conf or must include it as its last
-// setting.
-func CheckServiceFile(file, dataDir string) error { return conf.CheckServiceFile(file, dataDir) }
-
-// CheckHBA validates a line of pg_hba.conf. It reports only errors that prevent every supported
-// PostgreSQL version from starting. Checks that depend on the version or on build options are left
-// to the server.
-func CheckHBA(line string) error { return conf.CheckHBA(line) }

@@ -94,7 +94,7 @@ func underGuard(tb testing.TB) func(*pgctl.Config) {
 // newGuardedPrimary returns a running primary under a guard, with a distant deadline.
 func newGuardedPrimary(tb testing.TB, name string) *node {
 	tb.Helper()
-	n := newNode(tb, name, underGuard(tb), func(cfg *pgctl.Config) { cfg.ConnectTimeout = 2 * time.Second }) // some tests freeze the server
+	n := newNode(tb, name, underGuard(tb), func(cfg *pgctl.Config) { cfg.Timeouts().Connect = 2 * time.Second }) // some tests freeze the server
 	n.initialize()
 	require.NoError(tb, n.SetDeadline(n.ctx(), fixedDuration(time.Hour)))
 	require.NoError(tb, n.StartPrimary(n.ctx(), warrant{}, pg.SyncSetting{}))
@@ -151,7 +151,7 @@ func leadGuarded(ctx context.Context, c *pgctl.Controller, _ agentJob) error {
 func TestProgramIsItsOwnGuard(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	if runtime.GOOS != "linux" || pgctl.FindGuard() != "" {
+	if runtime.GOOS != "linux" || process.FindGuard() != "" {
 		testbed.Skipf(t, "requires Linux without an installed pghad-guard")
 	}
 	a := newNode(t, "a", func(cfg *pgctl.Config) { cfg.NoGuard = false })

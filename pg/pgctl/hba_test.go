@@ -9,7 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
 // rules maps pg_hba.conf lines to a substring of the expected error, or to "" if the line is valid.
@@ -51,7 +51,7 @@ var rules = map[string]string{
 func TestCheckHBA(t *testing.T) {
 	t.Parallel()
 	for line, want := range rules {
-		err := pgctl.CheckHBA(line)
+		err := conf.CheckHBA(line)
 		if want == "" {
 			require.NoError(t, err, line)
 			continue
@@ -70,7 +70,7 @@ func TestCheckHBAMatchesPostgreSQL(t *testing.T) {
 	for line := range rules {
 		require.NoError(t, os.WriteFile(path, append(slices.Clip(before), line+"\n"...), 0o600))
 		wrong := a.sql("SELECT coalesce(string_agg(error, '; '), '') FROM pg_hba_file_rules")
-		require.Equal(t, wrong == "", pgctl.CheckHBA(line) == nil, strconv.Quote(line)+": "+wrong)
+		require.Equal(t, wrong == "", conf.CheckHBA(line) == nil, strconv.Quote(line)+": "+wrong)
 	}
 	require.NoError(t, os.WriteFile(path, before, 0o600))
 }

@@ -5,12 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/process"
 )
-
-// DefaultLocale is the locale of a new cluster. It handles case in all scripts, and sorts by code
-// point instead of by a language's rules, which change with the operating system.
-const DefaultLocale = "C.UTF-8"
 
 const (
 	noChecksums        = "--no-data-checksums"
@@ -26,16 +23,16 @@ func (f *bootstrapper) initArgs(ctx context.Context, dir string) []string {
 	return append([]string{"-D", dir, "-U", f.cfg.Superuser, "--auth=reject"}, args...)
 }
 
-// defaultLocale returns DefaultLocale, or C if this host is known to lack it.
+// defaultLocale returns conf.DefaultLocale, or C if this host is known to lack it.
 func (f *bootstrapper) defaultLocale(ctx context.Context) string {
 	// musl has no such program, and accepts every name. Only the end of a long list is returned, so
 	// the list is filtered first.
 	const script = `locales=$(locale -a) || exit 1; echo "$locales" | grep -i -x 'C\.UTF-\{0,1\}8' || true`
 	found, err := f.programs.Execute(ctx, process.Tool{Argv: []string{"/bin/sh", "-c", script}})
 	if err != nil || strings.TrimSpace(found) != "" {
-		return DefaultLocale
+		return conf.DefaultLocale
 	}
-	f.log.WarnContext(ctx, "the default locale is not installed; a new cluster gets the locale C, which handles case only for ASCII", "locale", DefaultLocale)
+	f.log.WarnContext(ctx, "the default locale is not installed; a new cluster gets the locale C, which handles case only for ASCII", "locale", conf.DefaultLocale)
 	return "C"
 }
 

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
 func TestInitDefaults(t *testing.T) {
@@ -22,7 +24,7 @@ func TestInitDefaults(t *testing.T) {
 		"-E LATIN1":                   "--locale=C --data-checksums",
 		"-ELATIN1":                    "--locale=C --data-checksums",
 	} {
-		got := withInitDefaults(strings.Fields(given), func() string { return DefaultLocale })
+		got := withInitDefaults(strings.Fields(given), func() string { return conf.DefaultLocale })
 		require.Equal(t, strings.Fields(added+" "+given), got, given)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -78,7 +79,7 @@ func (i *installation) currentVersion(ctx context.Context) int {
 		return i.version
 	}
 	i.file = file
-	if i.version, err = versionOf(ctx, i.path()); err != nil {
+	if i.version, err = bindir.VersionOf(ctx, i.path()); err != nil {
 		i.log.Debug("could not determine the version of the new PostgreSQL binary", "error", err.Error())
 	}
 	return i.version

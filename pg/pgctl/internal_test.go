@@ -10,36 +10,18 @@ import (
 	"github.com/benbjohnson/clock"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
 )
 
-func TestParseVersion(t *testing.T) {
-	t.Parallel()
-	for text, want := range map[string]int{
-		"postgres (PostgreSQL) 15.18 (Debian 15.18-0+deb12u1)\n": 150018,
-		"postgres (PostgreSQL) 13.2":                             130002,
-		"postgres (PostgreSQL) 19devel":                          190000,
-		"postgres (PostgreSQL) 18beta1":                          180000,
-		"postgres (PostgreSQL) 9.6.24":                           90006,
-	} {
-		version, err := parseVersion(text)
-		require.NoError(t, err, text)
-		require.Equal(t, want, version, text)
-	}
-	for _, text := range []string{"", "etcd 3", "postgres (PostgreSQL)", "postgres (PostgreSQL) devel"} {
-		_, err := parseVersion(text)
-		require.Error(t, err, text)
-	}
-}
-
 func TestQuotes(t *testing.T) {
 	t.Parallel()
 	require.Equal(t, `'it''s a \\ back\nslash'`, conf.QuoteSetting("it's a \\ back\nslash"))
-	require.Equal(t, `'it\'s a \\'`, pg.QuoteConninfo(`it's a \`))
-	require.Equal(t, `"a""b"`, pg.QuoteIdentifier(`a"b`))
+	require.Equal(t, `'it\'s a \\'`, pgquote.Conninfo(`it's a \`))
+	require.Equal(t, `"a""b"`, pgquote.Identifier(`a"b`))
 	require.Equal(t, ` E'it''s a \\'`, client.QuoteLiteral(`it's a \`))
 }
 
@@ -110,7 +92,7 @@ func (pidOnlyProcess) PID() int { return 2 }
 // remains and the postmaster's exit is never reported.
 func TestStopHonorsContext(t *testing.T) {
 	t.Parallel()
-	server := assemble(Config{DataDir: filepath.Join(t.TempDir(), "none"), KillAfter: time.Millisecond, Clock: clock.New()}, nil).server
+	server := assemble(Config{DataDir: filepath.Join(t.TempDir(), "none"), timeouts: timeouts{KillAfter: time.Millisecond}, Clock: clock.New()}, nil).server
 	last := newPostmaster(pidOnlyProcess{})
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -152,7 +152,7 @@ func (l *launcher) stopForRestart(ctx context.Context) error {
 // relaunch starts a standby that was stopped only to change its settings. The caller expects a
 // reload, so relaunch leaves a long recovery to continue in the background.
 func (l *launcher) relaunch(ctx context.Context, edit func(*conf.State)) error {
-	bounded, cancel := timectx.With(ctx, l.clock, l.cfg.ReloadTimeout, "restart with other settings")
+	bounded, cancel := timectx.With(ctx, l.clock, l.cfg.timeouts.Reload, "restart with other settings")
 	defer cancel()
 	err := l.launch(bounded, edit, nil)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil && l.server.running() != nil {
@@ -309,7 +309,7 @@ func checkWarrant(lease pg.Warrant) error {
 
 // awaitReady waits until the server accepts the controller's connection, or is a consistent standby
 // that accepts none. There is no timeout for recovery. However, if a primary is up and its sessions
-// keep failing, awaitReady fails after ReloadTimeout.
+// keep failing, awaitReady fails after timeouts.Reload.
 func (l *launcher) awaitReady(ctx context.Context, server *postmaster, lease pg.Warrant) error {
 	var last error
 	var refused time.Time
@@ -329,7 +329,7 @@ func (l *launcher) awaitReady(ctx context.Context, server *postmaster, lease pg.
 				refused = time.Time{}
 			case refused.IsZero():
 				refused = now
-			case now.Sub(refused) >= l.cfg.ReloadTimeout:
+			case now.Sub(refused) >= l.cfg.timeouts.Reload:
 				return l.handleRejection(ctx, last, lease)
 			}
 		}
@@ -401,7 +401,7 @@ func (l *launcher) handleRejection(ctx context.Context, err error, lease pg.Warr
 // checkReady opens the persistent superuser session. On a primary, it also checks that the
 // checkpointer has reached its main loop, because commits do not wait for standbys before then.
 func (l *launcher) checkReady(ctx context.Context, primary bool) error {
-	ctx, cancel := timectx.With(ctx, l.clock, l.cfg.ConnectTimeout+l.cfg.StatementTimeout, "first query on the local server")
+	ctx, cancel := timectx.With(ctx, l.clock, l.cfg.timeouts.Connect+l.cfg.timeouts.Statement, "first query on the local server")
 	defer cancel()
 	return l.sessions.withSuperuser(ctx, func(s *client.Session) error {
 		if !primary {

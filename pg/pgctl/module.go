@@ -15,10 +15,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/pg"
 )
 
 // This file preloads the module in internal/postgres/module. Only the command line names it, so that a copy of the data
@@ -32,12 +32,10 @@ const moduleName = "pghad_hold"
 // moduleTimeout limits the test of the module. The server then starts without it.
 const moduleTimeout = 10 * time.Second
 
-// CheckCommitModule returns the reason why a server would start without the module, with the remedy, or
-// nil. It makes no changes. If the data directory holds data of the version of the binaries, it also
-// tests that they can load the module.
-func CheckCommitModule(ctx context.Context, config Config) error {
-	config.NoGuard = true
-	c, err := config.forCheck()
+// CheckCommitModule implements servercheck.Inspector.
+func (i inspector) CheckCommitModule(ctx context.Context) error {
+	i.config.NoGuard = true
+	c, err := i.config.forCheck()
 	if err != nil {
 		return err
 	}
@@ -134,7 +132,7 @@ func (p *server) findModule(ctx context.Context, dir string) (string, error) {
 	for _, path := range p.moduleCandidates() {
 		err := p.tryModule(ctx, dir, path)
 		if err == nil {
-			return pg.QuoteIdentifier(path), nil
+			return pgquote.Identifier(path), nil
 		}
 		if !errors.Is(err, errNotInstalled) {
 			failure = cmp.Or(failure, err)
@@ -155,7 +153,7 @@ func (p *server) tryModule(ctx context.Context, dir, path string) error {
 		return err
 	}
 	args := []string{
-		"-D", dir, "--config_file=" + os.DevNull, "--shared_preload_libraries=" + pg.QuoteIdentifier(path),
+		"-D", dir, "--config_file=" + os.DevNull, "--shared_preload_libraries=" + pgquote.Identifier(path),
 		"--listen_addresses=", "--unix_socket_directories=", "--shared_buffers=1MB", "--max_connections=10", "--huge_pages=off",
 	}
 	for name, value := range anySegmentSize {

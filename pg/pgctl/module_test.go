@@ -21,6 +21,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -35,7 +36,7 @@ var downloadingHeaders sync.Mutex
 // skips the test.
 func withModule(t *testing.T) func(*pgctl.Config) {
 	t.Helper()
-	version, err := pgctl.Version(needPostgres(t))
+	version, err := bindir.Version(needPostgres(t))
 	require.NoError(t, err)
 	testbed.Need(t, cmp.Or(os.Getenv("CC"), "cc"), "scripts/install-deps")
 	dir := filepath.Join(testbed.Dir(t), "modules")
@@ -212,7 +213,7 @@ func TestCommitModuleIsOptional(t *testing.T) {
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.NoError(t, a.OpenGate(a.ctx()))
 	require.False(t, a.status().ProtectsCommits)
-	require.ErrorContains(t, pgctl.CheckCommitModule(a.ctx(), a.cfg), broken)
+	require.ErrorContains(t, pgctl.Inspect(a.cfg).CheckCommitModule(a.ctx()), broken)
 	a.requireSync("absent")
 	w := a.interrupt(syscall.SIGINT, "INSERT INTO t VALUES (1)")
 	require.NoError(t, <-w.result)
@@ -330,7 +331,7 @@ func TestCommitModuleWithLargeSegments(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", withModule(t), func(cfg *pgctl.Config) { cfg.InitArgs = append(fullSegmentArgs(), "--wal-segsize=64") })
 	require.True(t, a.status().ProtectsCommits)
-	require.NoError(t, pgctl.CheckCommitModule(a.ctx(), a.cfg))
+	require.NoError(t, pgctl.Inspect(a.cfg).CheckCommitModule(a.ctx()))
 	if a.status().Version < 150000 {
 		return
 	}

@@ -1,6 +1,8 @@
 package pgctl
 
-import "github.com/pghad/pghad/pg"
+import (
+	"github.com/pghad/pghad/internal/pgquote"
+)
 
 // monitorFunctions are the functions that Status calls in addition to those that pg_monitor allows.
 var monitorFunctions = []string{
@@ -15,7 +17,7 @@ var monitorFunctions = []string{
 //
 // If Config.MonitorUser is set, Init and Adopt create this role and Status uses it.
 func MonitoringRole(name string) []string {
-	role := pg.QuoteIdentifier(name)
+	role := pgquote.Identifier(name)
 	statements := []string{
 		createMissing(name),
 		"ALTER ROLE " + role + " LOGIN",

@@ -8,8 +8,8 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/process"
-	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -27,7 +27,9 @@ func (c *Controller) Init(ctx context.Context) error {
 // Restore bootstraps a new cluster from a backup. It restores the backup, recovers it to the target
 // on a new timeline, and shuts the server down. Like Init, it runs only on explicit request and
 // fails if the directory is not empty. It is safe to call again after an interruption.
-func (c *Controller) Restore(ctx context.Context, backup Backup) error {
+//
+// Restore serves pghad itself. Other programs set bootstrap_from: backup in package agent.
+func (c *Controller) Restore(ctx context.Context, backup pitr.Backup) error {
 	return c.opLock.run(ctx, "restore backup", func(ctx context.Context) error {
 		if err := c.bootstrapper.restore(ctx, backup); err != nil {
 			return fmt.Errorf("could not restore backup to %s: %w", c.cfg.DataDir, err)
@@ -43,9 +45,12 @@ func (c *Controller) Restore(ctx context.Context, backup Backup) error {
 //
 // Afterward, only Config.HBA governs client connections. The previous pg_hba.conf and pg_ident.conf
 // are kept with the suffix .old. Adopt is idempotent and can be retried after a crash.
-func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
+//
+// The configFile argument is the path of the server's postgresql.conf if that is outside the data
+// directory, as on Debian, and "" otherwise. Its included files are adopted too.
+func (c *Controller) Adopt(ctx context.Context, configFile string) error {
 	return c.opLock.run(ctx, "take over data", func(ctx context.Context) error {
-		if err := c.bootstrapper.adoptData(ctx, existing); err != nil {
+		if err := c.bootstrapper.adoptData(ctx, configFile); err != nil {
 			return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 		}
 		return nil
@@ -59,9 +64,9 @@ func (c *Controller) Adopt(ctx context.Context, existing Existing) error {
 // No data is copied. Afterward, a primary's data is ready for Adopt, which then finishes sooner,
 // and a standby's data is ready for StartStandby. GiveBack undoes TakeOver. TakeOver is idempotent
 // and can be retried after a crash.
-func (c *Controller) TakeOver(ctx context.Context, existing Existing) error {
+func (c *Controller) TakeOver(ctx context.Context, configFile string) error {
 	return c.opLock.run(ctx, "take over server", func(ctx context.Context) error {
-		if err := c.bootstrapper.takeOver(ctx, existing); err != nil {
+		if err := c.bootstrapper.takeOver(ctx, configFile); err != nil {
 			return fmt.Errorf("could not take over server in %s: %w", c.cfg.DataDir, err)
 		}
 		return nil
@@ -105,7 +110,7 @@ func (c *Controller) Stop(ctx context.Context, mode pg.StopMode) error {
 		if err := c.server.signalStop(mode); err != nil {
 			return fmt.Errorf("could not stop PostgreSQL: %w", err)
 		}
-		killTimer := c.clock.AfterFunc(c.cfg.KillAfter, c.server.killAll)
+		killTimer := c.clock.AfterFunc(c.cfg.timeouts.KillAfter, c.server.killAll)
 		defer killTimer.Stop()
 	}
 	ctx, done, err := c.opLock.beginStop(ctx)
@@ -445,18 +450,11 @@ func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 	})
 }
 
-// Warnings returns the texts of CodedWarnings.
-func (c *Controller) Warnings(ctx context.Context) ([]string, error) {
-	warnings, err := c.CodedWarnings(ctx)
-	_, texts := warn.Split(warnings)
-	return texts, err
-}
-
-// CodedWarnings returns a warning for each problem that is harmless now but causes trouble if it
+// Warnings returns a warning for each problem that is harmless now but causes trouble if it
 // persists: replication slots or prepared transactions that unnecessarily retain WAL or dead rows,
 // exhausted slots, a lagging WAL archive or a gap in it, and the directories that Retain has kept.
-// It returns nothing while the server is stopped. ha.NodeConfig.CodedWarnings can publish them.
-func (c *Controller) CodedWarnings(ctx context.Context) ([]pg.Warning, error) {
+// It returns nothing while the server is stopped. An ha.Node can publish them.
+func (c *Controller) Warnings(ctx context.Context) ([]pg.Warning, error) {
 	if c.server.running() == nil {
 		return nil, nil
 	}
@@ -476,7 +474,7 @@ func (c *Controller) CodedWarnings(ctx context.Context) ([]pg.Warning, error) {
 // change. pg.ErrParameter means that PostgreSQL rejected the new settings. Reconfigure waits for
 // any running operation and is canceled by Stop.
 func (c *Controller) Reconfigure(ctx context.Context, s Settings) error {
-	if err := CheckSettings(s); err != nil {
+	if err := checkSettings(s); err != nil {
 		return fmt.Errorf("change configuration: %w", err)
 	}
 	return c.opLock.run(ctx, "change configuration", func(ctx context.Context) error {

@@ -17,6 +17,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
@@ -33,7 +34,7 @@ type agentJob struct {
 	Work   string       `json:"work"` // a key of agentTasks
 	Up     pg.Upstream  `json:"up"`
 	Next   pg.Timeline  `json:"next"`
-	Backup pgctl.Backup `json:"backup"`
+	Backup pitr.Backup  `json:"backup"`
 	// KillAt, if set, is the number of the side effect before which the agent kills itself.
 	KillAt int `json:"kill_at"`
 	// KillRun, if set, is how long after starting its first tool the agent kills itself.
@@ -112,11 +113,12 @@ func TestMain(m *testing.M) {
 // runAgent performs a job and then blocks until its parent kills it or exits.
 func runAgent(text string) {
 	var o agentJob
-	err := json.Unmarshal([]byte(text), &o) //nolint:musttag // the JSON is only passed between test processes
+	err := json.Unmarshal([]byte(text), &o)       //nolint:musttag // the JSON is only passed between test processes
+	o.Config.Timeouts().Connect = testTimeout / 3 // as in newNode; the JSON does not include it
 	if err == nil {
 		var c *pgctl.Controller
 		effects, armed := killingEffects(o.KillAt, o.KillRun)
-		o.Config.Effects = effects
+		*o.Config.Hooks() = effects
 		if c, err = pgctl.New(o.Config); err == nil {
 			armed.Store(true)
 			report("begun")

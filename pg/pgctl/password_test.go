@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/testlog"
@@ -63,8 +64,8 @@ func TestPasswordStaysInThePassfile(t *testing.T) {
 	// Restore and Adopt create the role on a server that has an existing configuration.
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	c := newNode(t, "c", edit)
-	require.NoError(t, c.Restore(c.ctx(), pgctl.Backup{Command: []string{"cp", "-a", a.cfg.DataDir + "/.", "{dir}"}}))
-	require.NoError(t, c.Adopt(c.ctx(), pgctl.Existing{}))
+	require.NoError(t, c.Restore(c.ctx(), pitr.Backup{Command: []string{"cp", "-a", a.cfg.DataDir + "/.", "{dir}"}}))
+	require.NoError(t, c.Adopt(c.ctx(), ""))
 
 	// The password must not appear in errors either.
 	wrong := newNode(t, "wrong", edit)
@@ -105,13 +106,13 @@ func TestCheckUpstream(t *testing.T) {
 	a := newPrimary(t, "a")
 	cfg := a.cfg
 	cfg.DataDir, cfg.StateDir = filepath.Join(filepath.Dir(a.cfg.DataDir), "new"), filepath.Join(filepath.Dir(a.cfg.DataDir), "none")
-	require.NoError(t, pgctl.CheckUpstream(a.ctx(), cfg, a.up("b")))
+	require.NoError(t, pgctl.Inspect(cfg).CheckUpstream(a.ctx(), a.up("b")))
 	require.NoDirExists(t, cfg.StateDir)
 	require.NoDirExists(t, cfg.DataDir)
 	witness := pgctl.WitnessConfig{Dir: cfg.DataDir, StateDir: cfg.StateDir, ReplicationPassword: cfg.ReplicationPassword}
-	require.NoError(t, pgctl.CheckWitnessUpstream(a.ctx(), witness, a.up("w")))
+	require.NoError(t, pgctl.CheckWitness(a.ctx(), witness, a.up("w")))
 	cfg.ReplicationPassword, witness.ReplicationPassword = "wrong", "wrong"
-	require.ErrorIs(t, pgctl.CheckUpstream(a.ctx(), cfg, a.up("b")), pg.ErrPassword)
-	require.ErrorIs(t, pgctl.CheckWitnessUpstream(a.ctx(), witness, a.up("w")), pg.ErrPassword)
+	require.ErrorIs(t, pgctl.Inspect(cfg).CheckUpstream(a.ctx(), a.up("b")), pg.ErrPassword)
+	require.ErrorIs(t, pgctl.CheckWitness(a.ctx(), witness, a.up("w")), pg.ErrPassword)
 	require.NoDirExists(t, cfg.StateDir)
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pghad/pghad/internal/pgquote"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
@@ -49,7 +51,7 @@ func (p *peers) dialAs(ctx context.Context, up pg.Upstream, kind, name string) (
 	if up.IsZero() {
 		return nil, errors.New("no server address specified")
 	}
-	ctx, cancel := timectx.With(ctx, p.clock, p.cfg.ConnectTimeout, "connection to "+up.Address())
+	ctx, cancel := timectx.With(ctx, p.clock, p.cfg.timeouts.Connect, "connection to "+up.Address())
 	defer cancel()
 	settings := client.SettingsOf(p.cfg.version, false)
 	if kind != "" {
@@ -187,16 +189,16 @@ func (p *peers) identify(ctx context.Context, up pg.Upstream) (remote pg.Remote,
 	return remote, err
 }
 
-// retryTimeouts repeats a query that has timed out, for up to Config.SourceTimeout. The timeouts of
+// retryTimeouts repeats a query that has timed out, for up to timeouts.Source. The timeouts of
 // connections and queries suit health checks. One slow response must not discard hours of copying.
 func (p *peers) retryTimeouts(ctx context.Context, query func() error) error {
 	start := p.clock.Now()
 	for {
 		err := query()
-		if !errors.Is(err, context.DeadlineExceeded) || p.clock.Since(start) >= p.cfg.SourceTimeout {
+		if !errors.Is(err, context.DeadlineExceeded) || p.clock.Since(start) >= p.cfg.timeouts.Source {
 			return err
 		}
-		if timectx.Sleep(ctx, p.clock, p.cfg.Poll) != nil {
+		if timectx.Sleep(ctx, p.clock, p.cfg.timeouts.Poll) != nil {
 			return err
 		}
 	}
@@ -294,7 +296,7 @@ func (p *peers) copyHistories(ctx context.Context, s *client.Session, newest pg.
 			}
 			continue
 		}
-		asked, cancel := timectx.With(ctx, p.clock, p.cfg.SourceTimeout, "timeline history query")
+		asked, cancel := timectx.With(ctx, p.clock, p.cfg.timeouts.Source, "timeline history query")
 		text, err := historyText(asked, s, timeline)
 		cancel()
 		if client.SQLState(err) == client.UndefinedFile {
@@ -313,7 +315,7 @@ func (p *peers) copyHistories(ctx context.Context, s *client.Session, newest pg.
 // checkSameVersion returns an error if the server has a different major version, because a copy of
 // its data could not be started here. A witness has no version of its own.
 func (p *peers) checkSameVersion(s *client.Session, source pg.Upstream) error {
-	there, _ := leadingNumber(s.Conn.ParameterStatus("server_version"))
+	there, _ := bindir.LeadingNumber(s.Conn.ParameterStatus("server_version"))
 	if there == 0 || p.cfg.version == 0 || there == p.cfg.version/10000 {
 		return nil
 	}
@@ -346,10 +348,10 @@ const sourceKeepalives = "keepalives_idle=5 keepalives_interval=3 keepalives_cou
 // sourceConninfo returns the libpq connection string that a tool uses to connect to source.
 func (p *peers) sourceConninfo(source pg.Upstream, database string) string {
 	text := fmt.Sprintf("host=%s port=%d user=%s passfile=%s %s connect_timeout=%d %s application_name='pghad copy'",
-		pg.QuoteConninfo(source.Host), source.Port, pg.QuoteConninfo(p.cfg.ReplicationUser), pg.QuoteConninfo(p.cfg.passfile()),
-		p.cfg.tls(), max(2, int(p.cfg.ConnectTimeout.Seconds())), sourceKeepalives)
+		pgquote.Conninfo(source.Host), source.Port, pgquote.Conninfo(p.cfg.ReplicationUser), pgquote.Conninfo(p.cfg.passfile()),
+		p.cfg.tls(), max(2, int(p.cfg.timeouts.Connect.Seconds())), sourceKeepalives)
 	if database != "" {
-		text += " dbname=" + pg.QuoteConninfo(database)
+		text += " dbname=" + pgquote.Conninfo(database)
 	}
 	return text
 }

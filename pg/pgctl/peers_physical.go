@@ -53,7 +53,7 @@ func (p *peers) trySQL(up pg.Upstream, use func() error) error {
 	}
 	err := use()
 	if errors.Is(err, context.DeadlineExceeded) {
-		p.hung.set(up, hungDatabase{err, p.clock.Now(), min(2*max(hung.pause, 2*p.cfg.ConnectTimeout), longestPause)})
+		p.hung.set(up, hungDatabase{err, p.clock.Now(), min(2*max(hung.pause, 2*p.cfg.timeouts.Connect), longestPause)})
 	} else {
 		p.hung.set(up, hungDatabase{})
 	}

@@ -14,10 +14,10 @@ import (
 	"github.com/stretchr/testify/require"
 	"golang.org/x/sys/unix"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // withoutPtrace drops CAP_SYS_PTRACE from the test process and its children. Root in a container
@@ -64,7 +64,7 @@ func TestRunning(t *testing.T) {
 	require.NoError(t, os.Symlink(data, link))
 	running := func(dir string) int {
 		t.Helper()
-		pid, err := pgctl.Running(dir)
+		pid, err := process.Running(dir)
 		require.NoError(t, err)
 		return pid
 	}

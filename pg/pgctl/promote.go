@@ -145,7 +145,7 @@ func (p *promoter) removeUnreachedHistories(ctx context.Context, held pg.Positio
 		return err
 	}
 	p.log.Info("restarting without the history files of timelines that this server has not reached", "holds", held.String(), "files", len(future))
-	if err := p.server.stopWithin(ctx, p.cfg.PromoteTimeout); err != nil {
+	if err := p.server.stopWithin(ctx, p.cfg.timeouts.Promote); err != nil {
 		return err
 	}
 	if err := p.data.removeHistories(future); err != nil {
@@ -214,7 +214,7 @@ func (p *promoter) unreserve(ctx context.Context, reserved bool) error {
 	if _, err := p.data.removePlaceholders(); err != nil {
 		return err
 	}
-	if err := p.server.stopWithin(context.WithoutCancel(ctx), p.cfg.PromoteTimeout); err != nil {
+	if err := p.server.stopWithin(context.WithoutCancel(ctx), p.cfg.timeouts.Promote); err != nil {
 		return err
 	}
 	if ctx.Err() == nil {
@@ -230,7 +230,7 @@ func (p *promoter) runPromotion(ctx context.Context, next pg.Timeline, kept pg.P
 	defer release()
 	p.log.Info("promoting PostgreSQL", "timeline", uint32(next))
 	progress := func() uint64 { return p.server.work().Recovery }
-	wait, cancel := timectx.WhileAdvancing(ctx, p.clock, p.cfg.PromoteTimeout, "promotion", progress)
+	wait, cancel := timectx.WhileAdvancing(ctx, p.clock, p.cfg.timeouts.Promote, "promotion", progress)
 	defer cancel()
 	reached, err := p.awaitPromotion(wait)
 	if err != nil {
@@ -263,7 +263,7 @@ func (p *promoter) awaitPromotion(ctx context.Context) (pg.Timeline, error) {
 		// The end of recovery releases the locks that the standby has replayed, but cures nothing else.
 		if err == nil || !p.hasLeftRecovery() {
 			usable = p.clock.Now()
-		} else if p.clock.Since(usable) >= p.cfg.ReloadTimeout {
+		} else if p.clock.Since(usable) >= p.cfg.timeouts.Reload {
 			// An immediate shutdown would count as a crash, and cast doubt on the node's next vote.
 			return 0, errors.Join(fmt.Errorf("could not open a session on the promoted server: %w", err), p.launcher.stopForRestart(ctx))
 		}
@@ -371,7 +371,7 @@ func (p *promoter) finishPromotion(next pg.Timeline, kept pg.Position) (pg.Promo
 
 // SwitchSegment implements pg.Controller.
 func (c *Controller) SwitchSegment(ctx context.Context) error {
-	ctx, cancel := c.server.whileWorking(ctx, c.cfg.PromoteTimeout, "WAL segment switch")
+	ctx, cancel := c.server.whileWorking(ctx, c.cfg.timeouts.Promote, "WAL segment switch")
 	defer cancel()
 	return c.sessions.withProbe(ctx, "could not switch the WAL segment", func(p *probe) error { return p.Exec(ctx, "SELECT pg_switch_wal()") })
 }

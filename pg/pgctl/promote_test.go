@@ -129,7 +129,7 @@ func TestPromotionWithAStuckSession(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
-	b := newStandby(t, "b", a, func(cfg *pgctl.Config) { cfg.PromoteTimeout = 2 * time.Second })
+	b := newStandby(t, "b", a, func(cfg *pgctl.Config) { cfg.Timeouts().Promote = 2 * time.Second })
 	client, err := b.connect("client")
 	require.NoError(t, err)
 	b.freeze(int(client.PID()))

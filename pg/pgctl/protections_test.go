@@ -35,7 +35,7 @@ func (n *node) reopenWith(edit func(*pgctl.Config)) {
 func TestNewClusterRequiresTheModule(t *testing.T) {
 	t.Parallel()
 	a := newNode(t, "a", missingModule)
-	require.ErrorIs(t, pgctl.CheckInit(a.cfg), pg.ErrUnsupported)
+	require.ErrorIs(t, pgctl.Inspect(a.cfg).CheckInit(), pg.ErrUnsupported)
 	err := a.Init(a.ctx())
 	require.ErrorIs(t, err, pg.ErrUnsupported)
 	require.ErrorContains(t, err, "pg/module/install "+a.cfg.BinDir)
@@ -56,12 +56,12 @@ func TestAdoptionRequiresTheModule(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	former := newPrimary(t, "former")
 	a := newNode(t, "a", missingModule, func(cfg *pgctl.Config) { cfg.DataDir = former.cfg.DataDir })
-	require.ErrorIs(t, pgctl.CheckTakeOver(a.cfg, pgctl.Existing{}), pg.ErrUnsupported)
-	require.ErrorIs(t, a.TakeOver(a.ctx(), pgctl.Existing{}), pg.ErrUnsupported)
+	require.ErrorIs(t, pgctl.Inspect(a.cfg).CheckTakeOver(""), pg.ErrUnsupported)
+	require.ErrorIs(t, a.TakeOver(a.ctx(), ""), pg.ErrUnsupported)
 	require.Equal(t, pg.HealthAlive, former.status().Health, "a refusal must not stop the server")
 	require.NoError(t, former.Stop(former.ctx(), pg.StopFast))
 	a.reopenWith(missingModule) // The first controller may not have noticed the exit yet.
-	require.ErrorIs(t, a.Adopt(a.ctx(), pgctl.Existing{}), pg.ErrUnsupported)
+	require.ErrorIs(t, a.Adopt(a.ctx(), ""), pg.ErrUnsupported)
 }
 
 func TestExistingServerGetsTheModuleAtItsNextStart(t *testing.T) {
@@ -85,7 +85,7 @@ func TestExistingServerGetsTheModuleAtItsNextStart(t *testing.T) {
 	require.Empty(t, a.status().Pending)
 
 	d := newNode(t, "d", missingModule)
-	require.ErrorIs(t, pgctl.CheckUpstream(d.ctx(), d.cfg, a.up("d")), pg.ErrUnsupported)
+	require.ErrorIs(t, pgctl.Inspect(d.cfg).CheckUpstream(d.ctx(), a.up("d")), pg.ErrUnsupported)
 	_, err := d.Clone(d.ctx(), a.up("d"))
 	require.ErrorIs(t, err, pg.ErrUnsupported, "a new node must not weaken a protected cluster")
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))

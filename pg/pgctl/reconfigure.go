@@ -23,10 +23,10 @@ type Settings struct {
 	Reload bool
 }
 
-// CheckSettings performs the validation that does not need a server. It rejects managed parameters,
+// checkSettings performs the validation that does not need a server. It rejects managed parameters,
 // invalid parameter names and entries that span multiple lines. Only PostgreSQL can validate the
 // parameter values; see Controller.Reconfigure.
-func CheckSettings(s Settings) error {
+func checkSettings(s Settings) error {
 	cfg := Config{Parameters: s.Parameters, HBA: s.HBA}
 	if s.Archive != nil {
 		cfg.Archive = *s.Archive
@@ -34,9 +34,8 @@ func CheckSettings(s Settings) error {
 	return errors.Join(conf.CheckParameters(s.Parameters), cfg.checkLines(), checkPassword(s.ReplicationPassword))
 }
 
-// CheckReplicationRules returns the rules in Config.HBA that name the replication role and admit it
-// without a certificate, and those that have no effect for it; see Config.RequireSSL.
-func CheckReplicationRules(config Config) (open, ignored []string) {
-	config.defaults()
-	return (&conf.Files{Config: config.files(""), HBA: config.HBA}).ReplicationRules()
+// CheckReplicationRules implements servercheck.Inspector.
+func (i inspector) CheckReplicationRules() (open, ignored []string) {
+	i.config.defaults()
+	return (&conf.Files{Config: i.config.files(""), HBA: i.config.HBA}).ReplicationRules()
 }

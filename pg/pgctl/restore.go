@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/postgres/wal"
@@ -29,8 +30,8 @@ import (
 const recoverySignal = "recovery.signal"
 
 // restore copies a base backup, chooses a timeline, runs recovery and verifies where it stopped.
-func (f *bootstrapper) restore(ctx context.Context, backup Backup) error {
-	if err := backup.check(); err != nil {
+func (f *bootstrapper) restore(ctx context.Context, backup pitr.Backup) error {
+	if err := backup.Check(); err != nil {
 		return err
 	}
 	if len(backup.Command) == 0 {
@@ -42,7 +43,7 @@ func (f *bootstrapper) restore(ctx context.Context, backup Backup) error {
 	}
 	if resume {
 		f.log.Info("resuming recovery of the restored backup")
-		backup.reportf("resuming recovery of the restored backup")
+		backup.Reportf("resuming recovery of the restored backup")
 	} else if err := f.copyBackup(ctx, backup); err != nil {
 		return err
 	}
@@ -72,12 +73,12 @@ func (f *bootstrapper) restore(ctx context.Context, backup Backup) error {
 }
 
 // canResume reports whether the data directory contains an unfinished recovery of this backup.
-func (f *bootstrapper) canResume(ctx context.Context, backup Backup) (bool, error) {
+func (f *bootstrapper) canResume(ctx context.Context, backup pitr.Backup) (bool, error) {
 	left, found, err := f.data.unfinished()
 	if err != nil || !found {
 		return false, err
 	}
-	if left.Kind != swap.UnfinishedRestore || left.From != backup.source() {
+	if left.Kind != swap.UnfinishedRestore || left.From != backup.Source() {
 		return false, nil
 	}
 	if err := f.requireIdle(ctx); err != nil {
@@ -87,7 +88,7 @@ func (f *bootstrapper) canResume(ctx context.Context, backup Backup) (bool, erro
 }
 
 // copyBackup runs the command that restores the base backup, and records that recovery can start.
-func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
+func (f *bootstrapper) copyBackup(ctx context.Context, backup pitr.Backup) error {
 	if err := f.beginInit(ctx, swap.UnfinishedRestore); err != nil {
 		return err
 	}
@@ -95,7 +96,7 @@ func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 	for i, argument := range backup.Command {
 		argv[i] = strings.ReplaceAll(argument, "{dir}", f.cfg.DataDir)
 	}
-	backup.reportf("restoring the base backup with %s", filepath.Base(argv[0]))
+	backup.Reportf("restoring the base backup with %s", filepath.Base(argv[0]))
 	stop := f.reportPeriodically(ctx, backup, func() string { return fmt.Sprintf("restored %d MB", directorySize(f.cfg.DataDir)>>20) })
 	_, err := f.programs.Execute(ctx, process.Tool{Argv: argv, Configured: backup.Command})
 	stop()
@@ -126,28 +127,28 @@ func (f *bootstrapper) copyBackup(ctx context.Context, backup Backup) error {
 	if _, err := f.programs.Run(ctx, "", "initdb", "--sync-only", "-D", f.cfg.DataDir); err != nil {
 		return diagnose.ToolFault(f.cfg.DataDir, "", err)
 	}
-	return f.data.unfinishedFile().Write(swap.Unfinished{Kind: swap.UnfinishedRestore, From: backup.source()})
+	return f.data.unfinishedFile().Write(swap.Unfinished{Kind: swap.UnfinishedRestore, From: backup.Source()})
 }
 
 // checkTargetAfterBackup rejects a target that precedes the backup. PostgreSQL notices this only if
 // a transaction committed while the backup ran; otherwise it returns data from after the target.
-func (f *bootstrapper) checkTargetAfterBackup(backup Backup) error {
+func (f *bootstrapper) checkTargetAfterBackup(backup pitr.Backup) error {
 	base, err := datadir.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	target, _ := backup.target() // a value that only PostgreSQL can parse is zero
+	target, _ := backup.ParseTarget() // a value that only PostgreSQL can parse is zero
 	timeTooEarly := !target.Time.IsZero() && target.Time.Before(base.Time)
 	lsnTooEarly := target.LSN != 0 && target.LSN < base.Checkpoint.LSN
 	if timeTooEarly || lsnTooEarly {
 		return fmt.Errorf("recovery target %s %s is before the backup, which starts at %s (LSN %s); restore an earlier backup",
-			backup.Target, backup.Value, base.Time.Format(timeLayout), base.Checkpoint.LSN)
+			backup.Target, backup.Value, base.Time.Format(pitr.TimeLayout), base.Checkpoint.LSN)
 	}
 	return nil
 }
 
 // recover recovers the restored backup to its target and leaves the server shut down.
-func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
+func (f *bootstrapper) recover(ctx context.Context, backup pitr.Backup) error {
 	base, err := datadir.ReadBackup(f.cfg.DataDir)
 	if err != nil {
 		return err
@@ -156,7 +157,7 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	if err != nil {
 		return err
 	}
-	backup.reportf("searching the archive for timelines")
+	backup.Reportf("searching the archive for timelines")
 	requested, _ := pg.ParseTimeline(backup.Timeline) // zero unless it is a number
 	archive, err := wal.OpenArchive(base, requested, wal.Source{
 		TimelineSearch: f.cfg.restoreLimits.lookahead,
@@ -177,7 +178,7 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	if err := f.occupyTimelines(archive, timeline); err != nil {
 		return err
 	}
-	backup.reportf("recovering along timeline %d", timeline)
+	backup.Reportf("recovering along timeline %d", timeline)
 	end, err := f.runRecovery(ctx, backup, timeline, source)
 	if err != nil {
 		return err
@@ -197,7 +198,7 @@ func (f *bootstrapper) recover(ctx context.Context, backup Backup) error {
 	}
 	f.log.Info("recovery finished", "timeline", uint32(end.position.Timeline), "lsn", end.position.LSN.String(), "reason", end.reason,
 		"last_commit", cmp.Or(end.lastCommit, "none"), "new_timeline", uint32(end.newTimeline))
-	backup.reportf("recovery stopped at LSN %s on timeline %d (%s); last replayed commit: %s",
+	backup.Reportf("recovery stopped at LSN %s on timeline %d (%s); last replayed commit: %s",
 		end.position.LSN, end.position.Timeline, end.reason, cmp.Or(end.lastCommit, "none"))
 	return nil
 }
@@ -219,7 +220,7 @@ func (f *bootstrapper) occupyTimelines(archive *wal.Archive, target pg.Timeline)
 }
 
 // chooseTimeline returns the value of recovery_target_timeline.
-func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Timeline, error) {
+func chooseTimeline(archive *wal.Archive, base wal.Backup, backup pitr.Backup) (pg.Timeline, error) {
 	reachable := archive.Reachable()
 	if number, err := pg.ParseTimeline(backup.Timeline); err == nil {
 		if !slices.Contains(reachable, number) {
@@ -240,11 +241,11 @@ func chooseTimeline(archive *wal.Archive, base wal.Backup, backup Backup) (pg.Ti
 	case backup.Target == "immediate":
 		return archive.Consistent(), nil
 	}
-	target, err := backup.target()
+	target, err := backup.ParseTarget()
 	if err != nil {
 		return 0, fmt.Errorf("could not choose among timelines %d: %w", reachable, err)
 	}
-	backup.reportf("the archive has several branches; searching their WAL for the target")
+	backup.Reportf("the archive has several branches; searching their WAL for the target")
 	return archive.Locate(target)
 }
 
@@ -273,7 +274,7 @@ func lastMatch(pattern *regexp.Regexp, log string) string {
 
 // runRecovery runs recovery on a server that only the controller can reach, creates the roles, and
 // shuts the server down.
-func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline pg.Timeline, source *recoverySource) (end recoveryEnd, err error) {
+func (f *bootstrapper) runRecovery(ctx context.Context, backup pitr.Backup, timeline pg.Timeline, source *recoverySource) (end recoveryEnd, err error) {
 	user, err := f.files.KeepUserFile()
 	if err != nil {
 		return end, err
@@ -283,11 +284,11 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 		return end, err
 	}
 	defer relay.Close() //nolint:errcheck // the next relay replaces pipes that remain
-	settings := f.files.RecoveryConf(f.settings.current(), user, backup.settings(timeline, relay.Command()))
+	settings := f.files.RecoveryConf(f.settings.current(), user, backup.Settings(timeline, relay.Command()))
 	if err := f.cfg.account.WriteFile(f.dataPath(conf.ManagedFile), []byte(settings)); err != nil {
 		return end, err
 	}
-	server, err := f.server.spawnWith(ctx, process.NewChild(f.cfg.runner()), false, backup.serverOptions(&f.cfg)...)
+	server, err := f.server.spawnWith(ctx, process.NewChild(f.cfg.runner()), false, restoreOptions(backup, &f.cfg)...)
 	if err != nil {
 		return end, err
 	}
@@ -347,7 +348,7 @@ func (f *bootstrapper) runRecovery(ctx context.Context, backup Backup, timeline 
 }
 
 // awaitRecovered waits until the server has become a primary.
-func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, backup Backup) error {
+func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, backup pitr.Backup) error {
 	for {
 		if err := f.launcher.checkReady(ctx, true); err == nil {
 			return nil
@@ -364,7 +365,7 @@ func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, b
 			return cmp.Or(diagnose.MissingWAL(f.cfg.DataDir, backup.RestoreCommand, message), f.server.exitError(server))
 		default:
 		}
-		if err := timectx.Sleep(ctx, f.clock, 4*f.cfg.Poll); err != nil {
+		if err := timectx.Sleep(ctx, f.clock, 4*f.cfg.timeouts.Poll); err != nil {
 			return fmt.Errorf("recovery did not finish: %w", err)
 		}
 	}
@@ -373,7 +374,7 @@ func (f *bootstrapper) awaitRecovered(ctx context.Context, server *postmaster, b
 const progressInterval = 10 * time.Second
 
 // reportPeriodically reports the progress of a long step until the returned function is called.
-func (f *bootstrapper) reportPeriodically(ctx context.Context, backup Backup, progress func() string) (stop func()) {
+func (f *bootstrapper) reportPeriodically(ctx context.Context, backup pitr.Backup, progress func() string) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var reporter sync.WaitGroup
 	reporter.Go(func() {

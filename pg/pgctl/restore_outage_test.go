@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -64,7 +65,7 @@ func (o outage) command(working, calls string) string {
 
 // restoreThrough restores during an outage, and once more if that fails. It returns the number of calls
 // of the first attempt, and whether it failed.
-func (f *restoreFixture) restoreThrough(t *testing.T, o outage, backup pgctl.Backup) (calls int, failed bool) {
+func (f *restoreFixture) restoreThrough(t *testing.T, o outage, backup pitr.Backup) (calls int, failed bool) {
 	t.Helper()
 	log, working := newArchive(t).path("calls"), backup.RestoreCommand
 	timeout := testTimeout
@@ -95,7 +96,7 @@ func (f *restoreFixture) restoreThrough(t *testing.T, o outage, backup pgctl.Bac
 }
 
 // testOutages runs every step-th combination of a call, a duration and a failure.
-func (f *restoreFixture) testOutages(t *testing.T, backup pgctl.Backup, step int) {
+func (f *restoreFixture) testOutages(t *testing.T, backup pitr.Backup, step int) {
 	t.Helper()
 	calls, failed := f.restoreThrough(t, outage{from: 1 << 20, failure: "exit 1"}, backup)
 	require.False(t, failed)

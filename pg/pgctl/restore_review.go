@@ -6,13 +6,14 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
 )
 
-// serverOptions returns the options of the server that performs a restore. Unlike settings in a file,
+// restoreOptions returns the options of the server that performs a restore. Unlike settings in a file,
 // they override those that the backup contains.
-func (b Backup) serverOptions(cfg *Config) []string {
+func restoreOptions(b pitr.Backup, cfg *Config) []string {
 	options := []string{
 		// A subscription would consume changes that belong to the cluster, and a scheduler such as
 		// pg_cron would run its jobs.
@@ -38,13 +39,13 @@ func (b Backup) serverOptions(cfg *Config) []string {
 }
 
 // review runs the recovered server while Backup.Review is called.
-func (f *bootstrapper) review(ctx context.Context, backup Backup) error {
-	options := append(backup.serverOptions(&f.cfg), "--default_transaction_read_only=on")
+func (f *bootstrapper) review(ctx context.Context, backup pitr.Backup) error {
+	options := append(restoreOptions(backup, &f.cfg), "--default_transaction_read_only=on")
 	server, err := f.server.spawnWith(ctx, process.NewChild(f.cfg.runner()), false, options...)
 	if err != nil {
 		return err
 	}
-	if err = f.awaitRecovered(ctx, server, Backup{}); err == nil {
+	if err = f.awaitRecovered(ctx, server, pitr.Backup{}); err == nil {
 		err = backup.Review()
 	}
 	if err == nil {
@@ -59,7 +60,7 @@ func (f *bootstrapper) review(ctx context.Context, backup Backup) error {
 // disableSubscriptions disables the subscriptions of recovered data, and reports each of them. The
 // publishers do not send changes again that were confirmed after the target, so an enabled
 // subscription would silently skip those.
-func disableSubscriptions(ctx context.Context, session *client.Session, backup Backup) error {
+func disableSubscriptions(ctx context.Context, session *client.Session, backup pitr.Backup) error {
 	// Unlike ALTER SUBSCRIPTION, this reaches every database and fires no event trigger.
 	rows, err := session.Rows(ctx, `UPDATE pg_subscription SET subenabled = false FROM pg_database d
  WHERE subenabled AND d.oid = subdbid RETURNING quote_ident(subname), datname`)
@@ -67,7 +68,7 @@ func disableSubscriptions(ctx context.Context, session *client.Session, backup B
 		return fmt.Errorf("could not disable the subscriptions: %w", err)
 	}
 	for _, row := range rows {
-		backup.reportf("warning: subscription %s (database %s) is disabled in the recovered data, because it would skip the changes since the target; "+
+		backup.Reportf("warning: subscription %s (database %s) is disabled in the recovered data, because it would skip the changes since the target; "+
 			`to copy its tables again, run "DROP SUBSCRIPTION %[1]s", empty the tables and create it again; `+
 			`to accept the gap, run "ALTER SUBSCRIPTION %[1]s ENABLE"`, row[0], row[1])
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/pg"
@@ -36,7 +37,7 @@ type recoverySource struct {
 	fallback []string
 }
 
-func (f *bootstrapper) newRecoverySource(backup Backup, restored wal.Backup) (*recoverySource, error) {
+func (f *bootstrapper) newRecoverySource(backup pitr.Backup, restored wal.Backup) (*recoverySource, error) {
 	s := &recoverySource{base: f.base, fallback: backup.FallbackWALDirs}
 	if backup.RestoreCommand == "" {
 		return s, nil
@@ -50,7 +51,7 @@ func (f *bootstrapper) newRecoverySource(backup Backup, restored wal.Backup) (*r
 	s.archive.RetryTime = cmp.Or(f.cfg.restoreLimits.retryTime, restoreRetryTime)
 	s.archive.OnRetry = func(err error) {
 		f.log.Warn("could not read the WAL archive; retrying", "error", err.Error())
-		backup.reportf("warning: %v; retrying for up to %s", err, s.archive.RetryTime)
+		backup.Reportf("warning: %v; retrying for up to %s", err, s.archive.RetryTime)
 	}
 	return s, nil
 }

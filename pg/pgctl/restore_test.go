@@ -11,6 +11,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
@@ -22,7 +23,7 @@ type restoreFixture struct {
 	t       *testing.T
 	archive archive
 	primary *node
-	backup  pgctl.Backup
+	backup  pitr.Backup
 }
 
 func twoPhase(cfg *pgctl.Config) { cfg.Parameters["max_prepared_transactions"] = "1" }
@@ -31,18 +32,18 @@ func newRestoreFixture(t *testing.T) *restoreFixture {
 	t.Helper()
 	f := &restoreFixture{t: t, archive: newArchive(t)}
 	f.primary = newPrimary(t, "a", f.archive.command, twoPhase)
-	f.backup = pgctl.Backup{Command: []string{"cp", "-a", f.primary.baseBackup() + "/.", "{dir}"}, RestoreCommand: "cp " + string(f.archive) + "/%f %p"}
+	f.backup = pitr.Backup{Command: []string{"cp", "-a", f.primary.baseBackup() + "/.", "{dir}"}, RestoreCommand: "cp " + string(f.archive) + "/%f %p"}
 	return f
 }
 
-func (f *restoreFixture) to(target, value string) pgctl.Backup {
+func (f *restoreFixture) to(target, value string) pitr.Backup {
 	backup := f.backup
 	backup.Target, backup.Value = target, value
 	return backup
 }
 
 // restore recovers a new node and starts it as the primary.
-func (f *restoreFixture) restore(backup pgctl.Backup) *node {
+func (f *restoreFixture) restore(backup pitr.Backup) *node {
 	f.t.Helper()
 	n := newNode(f.t, "b", twoPhase)
 	require.NoError(f.t, n.Restore(n.ctx(), backup))
@@ -51,7 +52,7 @@ func (f *restoreFixture) restore(backup pgctl.Backup) *node {
 }
 
 // rows returns the distinct values in the table after a restore. switchSegment inserts a 1.
-func (f *restoreFixture) rows(backup pgctl.Backup) string {
+func (f *restoreFixture) rows(backup pitr.Backup) string {
 	f.t.Helper()
 	n := f.restore(backup)
 	rows := n.sql("SELECT string_agg(i::text, ',' ORDER BY i) FROM (SELECT DISTINCT i FROM t) s")
@@ -59,7 +60,7 @@ func (f *restoreFixture) rows(backup pgctl.Backup) string {
 	return rows
 }
 
-func (f *restoreFixture) fail(backup pgctl.Backup) error {
+func (f *restoreFixture) fail(backup pitr.Backup) error {
 	f.t.Helper()
 	n := newNode(f.t, "b", twoPhase)
 	err := n.Restore(n.ctx(), backup)
@@ -87,7 +88,7 @@ func (f *restoreFixture) promote(n *node, timeline pg.Timeline) {
 }
 
 // branch replaces the stopped primary with a node that is created by point-in-time recovery.
-func (f *restoreFixture) branch(backup pgctl.Backup) {
+func (f *restoreFixture) branch(backup pitr.Backup) {
 	f.t.Helper()
 	n := newNode(f.t, "b", twoPhase, f.archive.command)
 	require.NoError(f.t, n.Restore(n.ctx(), backup))
@@ -257,11 +258,11 @@ func TestBackupNormalize(t *testing.T) {
 		" 2026-12-25  19:04-03":           "2026-12-25 19:04:00-03:00",
 		"2026-07-25 19:04:45 Europe/Rome": "2026-07-25 19:04:45+02:00",
 	} {
-		got, err := pgctl.Backup{Target: "time", Value: text}.Normalize()
+		got, err := pitr.Backup{Target: "time", Value: text}.Normalize()
 		require.NoError(t, err, text)
 		require.Equal(t, want, got.Value)
 	}
-	for _, invalid := range []pgctl.Backup{
+	for _, invalid := range []pitr.Backup{
 		{Target: "time", Value: "2026-12-25 19:04:45"},
 		{Target: "time", Value: "2026-12-25 19:04:45 CET"},
 		{Target: "time", Value: "yesterday"},

@@ -220,7 +220,7 @@ func TestRetain(t *testing.T) {
 	require.NoError(t, err)
 	require.Len(t, warnings, 1)
 	for _, dir := range []string{copied, moved, filepath.Dir(moved) + "/wal.discarded-first", filepath.Dir(moved) + "/space.discarded-second"} {
-		require.Contains(t, warnings[0], dir)
+		require.Contains(t, warnings[0].Text, dir)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -144,7 +145,7 @@ func (r *rewinder) dryRun(ctx context.Context, source pg.Upstream) (diagnose.Dry
 	}
 	replayErr := r.fencer.replayAll(ctx, nil)
 	// The server was started only for this replay, so it is stopped after a failure too.
-	stopErr := r.server.stopWithin(ctx, r.cfg.PromoteTimeout)
+	stopErr := r.server.stopWithin(ctx, r.cfg.timeouts.Promote)
 	if err := errors.Join(replayErr, stopErr); err != nil {
 		return preview, err
 	}
@@ -202,14 +203,14 @@ func (r *rewinder) beginRebuild(ctx context.Context) (pg.OnDisk, error) {
 // awaitSource waits until the source has completed a checkpoint on its current timeline. Until
 // then, its control file names the old timeline and pg_rewind concludes that no rewind is required.
 func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remote, error) {
-	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "wait for the source's first checkpoint on its timeline")
+	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.timeouts.Source, "wait for the source's first checkpoint on its timeline")
 	defer cancel()
 	for {
 		remote, err := r.peers.identify(ctx, source)
 		if err != nil || remote.CheckpointTimeline == remote.Lineage.Timeline {
 			return remote, err
 		}
-		if err := timectx.Sleep(ctx, r.clock, 4*r.cfg.Poll); err != nil {
+		if err := timectx.Sleep(ctx, r.clock, 4*r.cfg.timeouts.Poll); err != nil {
 			return remote, fmt.Errorf("source is on timeline %d, but its last checkpoint is on timeline %d; retry after its next checkpoint: %w",
 				remote.Lineage.Timeline, remote.CheckpointTimeline, err)
 		}
@@ -222,7 +223,7 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 // path itself, after the login; see dialPeer.
 func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream, line func(string), more ...string) error {
 	settings := withoutSearchPath(client.SettingsOf(r.cfg.version, false))
-	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pg.QuoteConninfo(client.Options(settings))
+	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pgquote.Conninfo(client.Options(settings))
 	args := append([]string{
 		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + conninfo,
 		"--no-ensure-shutdown", "--progress",
@@ -258,7 +259,7 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, prev
 	if err := r.checkReadable(ctx, s, source, preview.Fetched); err != nil {
 		return err
 	}
-	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "WAL check on "+source.Address())
+	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.timeouts.Source, "WAL check on "+source.Address())
 	defer cancel()
 	kept, err := preview.common.files(r.cfg.DataDir)
 	if err != nil {
@@ -299,7 +300,7 @@ func (r *rewinder) checkReadable(ctx context.Context, s *client.Session, source 
 	}
 	const filesPerQuery = 200
 	for batch := range slices.Chunk(names, filesPerQuery) {
-		asked, cancel := timectx.With(ctx, r.clock, r.cfg.SourceTimeout, "file check on "+source.Address())
+		asked, cancel := timectx.With(ctx, r.clock, r.cfg.timeouts.Source, "file check on "+source.Address())
 		err := s.Exec(asked, "SELECT count(pg_read_binary_file(name, 0, 0, true)) FROM unnest(ARRAY["+strings.Join(batch, ",")+"]) AS name")
 		cancel()
 		if client.SQLState(err) == client.NotGranted {

@@ -154,14 +154,14 @@ func (f *walFetcher) completeRewind(ctx context.Context, source pg.Upstream, fro
 
 // awaitFlush waits until the source has flushed its WAL up to a position that it has reached.
 func (f *walFetcher) awaitFlush(ctx context.Context, source pg.Upstream, to pg.LSN) error {
-	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.SourceTimeout, "wait for the source to flush its WAL")
+	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.timeouts.Source, "wait for the source to flush its WAL")
 	defer cancel()
 	for {
 		remote, err := f.peers.identifyPatiently(ctx, source)
 		if err != nil || remote.Flushed >= to {
 			return err
 		}
-		if err := timectx.Sleep(ctx, f.clock, 10*f.cfg.Poll); err != nil {
+		if err := timectx.Sleep(ctx, f.clock, 10*f.cfg.timeouts.Poll); err != nil {
 			return err
 		}
 	}

@@ -56,7 +56,7 @@ func (n *node) requireDigest(digest string) {
 func (n *node) beforeEffect(hook func(name string)) {
 	n.tb.Helper()
 	require.NoError(n.tb, n.Close())
-	n.cfg.Effects.Before = hook
+	n.cfg.Hooks().Before = hook
 	n.open()
 }
 

@@ -306,10 +306,10 @@ func (p *server) drain(ctx context.Context) error {
 	})
 }
 
-// awaitExit waits until all server processes have exited. Once Config.KillAfter has elapsed, it
+// awaitExit waits until all server processes have exited. Once timeouts.KillAfter has elapsed, it
 // passes the remaining processes to the callback on every poll.
 func (p *server) awaitExit(ctx context.Context, late func(left []int) error) error {
-	deadline := p.clock.Now().Add(p.cfg.KillAfter)
+	deadline := p.clock.Now().Add(p.cfg.timeouts.KillAfter)
 	for {
 		left, unseen, err := process.Remains(p.cfg.DataDir)
 		if err != nil || len(left) == 0 && unseen == nil {
@@ -495,7 +495,7 @@ func (p *server) stopNow(ctx context.Context) error {
 // awaitKilled waits until all server processes have exited. It sends SIGKILL after KillAfter, and
 // also when ctx is done, so that an interrupted immediate shutdown never leaves a server running.
 func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
-	deadline := p.clock.Now().Add(p.cfg.KillAfter)
+	deadline := p.clock.Now().Add(p.cfg.timeouts.KillAfter)
 	for {
 		left, unseen, err := process.Remains(p.cfg.DataDir)
 		if err = cmp.Or(err, unseen); err != nil {
@@ -537,7 +537,7 @@ func (p *server) awaitGone(ctx context.Context, server *postmaster) error {
 			return nil
 		case <-ended:
 			ended = nil
-			late = p.clock.After(p.cfg.KillAfter) // give the parent a moment to report the exit
+			late = p.clock.After(p.cfg.timeouts.KillAfter) // give the parent a moment to report the exit
 		case <-late:
 			return fmt.Errorf("could not stop PostgreSQL: no process remains, but the exit of postmaster %d has not been reported: %w", server.pid, context.Cause(ctx))
 		}

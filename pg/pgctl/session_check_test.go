@@ -17,7 +17,7 @@ import (
 
 // noticeHangsSoon shortens the timeouts that a hung session must exceed.
 func noticeHangsSoon(cfg *pgctl.Config) {
-	cfg.ConnectTimeout, cfg.StatementTimeout = 5*time.Second, 5*time.Second
+	cfg.Timeouts().Connect, cfg.Timeouts().Statement = 5*time.Second, 5*time.Second
 }
 
 func (n *node) awaitSessionFailure(code string) {

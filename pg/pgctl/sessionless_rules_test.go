@@ -80,7 +80,7 @@ func TestPromotionRechecksThePositionAfterARestart(t *testing.T) {
 	a := newPrimary(t, "a")
 	var addWAL atomic.Pointer[func()]
 	b := newIsolatedStandby(t, a, func(cfg *pgctl.Config) {
-		cfg.Effects.Before = func(name string) {
+		cfg.Hooks().Before = func(name string) {
 			if add := addWAL.Load(); add != nil && name == "start postgres" {
 				(*add)()
 			}
@@ -214,7 +214,7 @@ func TestStoppedPromotionRequestsNothing(t *testing.T) {
 	prove.OnlyExhaustive(t)
 	var b *node
 	b = newIsolatedStandby(t, newPrimary(t, "a"), func(cfg *pgctl.Config) {
-		cfg.Effects.Before = func(name string) {
+		cfg.Hooks().Before = func(name string) {
 			if name == "promote" {
 				b.CancelOperation()
 			}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -62,7 +63,7 @@ func TestSyncedSlots(t *testing.T) {
 	parameters := func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_level"], cfg.Parameters["hot_standby_feedback"], cfg.Parameters["sync_replication_slots"] = "logical", "on", "on"
 	}
-	version, err := pgctl.Version(needPostgres(t))
+	version, err := bindir.Version(needPostgres(t))
 	require.NoError(t, err)
 	if version < 170000 {
 		t.Skip("slot synchronization requires PostgreSQL 17")
@@ -120,7 +121,7 @@ func TestInactiveSlotReleasesXmin(t *testing.T) {
 // primary is dropped on the standby, where it would block all slot synchronization.
 func TestSlotOfAFormerPrimary(t *testing.T) {
 	t.Parallel()
-	version, err := pgctl.Version(needPostgres(t))
+	version, err := bindir.Version(needPostgres(t))
 	require.NoError(t, err)
 	if version < 170000 {
 		t.Skip("slot synchronization requires PostgreSQL 17")

@@ -192,7 +192,7 @@ func (o *observer) processStatus() pg.Status {
 // so absentStatus waits for them. A caller that was woken by the postmaster's exit then sees
 // HealthDead right away.
 func (o *observer) absentStatus(ctx context.Context, status pg.Status) (pg.Status, error) {
-	wait, cancel := timectx.With(ctx, o.clock, o.cfg.KillAfter, "wait for PostgreSQL processes to exit")
+	wait, cancel := timectx.With(ctx, o.clock, o.cfg.timeouts.KillAfter, "wait for PostgreSQL processes to exit")
 	defer cancel()
 	for {
 		left, unseen, err := process.Remains(o.cfg.DataDir)

@@ -132,7 +132,7 @@ func (w *wiretap) counts() (connections, flights, cancels int) {
 
 // longTimeouts keeps status queries from timing out on a busy host. A step that expects a timeout
 // uses shortCtx.
-func longTimeouts(cfg *pgctl.Config) { cfg.StatementTimeout = testTimeout / 3 }
+func longTimeouts(cfg *pgctl.Config) { cfg.Timeouts().Statement = testTimeout / 3 }
 
 // shortCtx returns a context for a call that the server will not answer.
 func (n *node) shortCtx() context.Context {
@@ -191,7 +191,7 @@ func TestStatusUnknownSince(t *testing.T) {
 	require.False(t, status.AnsweredAt.Before(status.SampledAt))
 	thaw := a.freeze(status.Postgres)
 	require.NoError(t, a.Close())
-	a.cfg.StatementTimeout = 200 * time.Millisecond
+	a.cfg.Timeouts().Statement = 200 * time.Millisecond
 	a.open() // a new controller has no session and cannot open one
 	require.Contains(t, a.status().Err, "status query", "StatementTimeout must limit the query")
 

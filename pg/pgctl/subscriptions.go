@@ -49,7 +49,7 @@ func (k *subscriptionKeeper) observe(row logicalRow) {
 }
 
 func (k *subscriptionKeeper) protect(ctx context.Context) error {
-	ctx, cancel := timectx.With(ctx, k.clock, k.cfg.StatementTimeout, "changing the subscriptions")
+	ctx, cancel := timectx.With(ctx, k.clock, k.cfg.timeouts.Statement, "changing the subscriptions")
 	defer cancel()
 	session, err := k.sessions.connectFor(ctx, "subscriptions")
 	if err != nil {

@@ -12,19 +12,20 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
 
-// CheckTakeOver returns the error that TakeOver would return for the data and its configuration. It
-// makes no changes.
-func CheckTakeOver(config Config, existing Existing) error {
-	c, err := config.forCheck()
+// CheckTakeOver implements servercheck.Inspector.
+func (i inspector) CheckTakeOver(configFile string) error {
+	c, err := i.config.forCheck()
 	if err != nil {
 		return err
 	}
@@ -35,43 +36,32 @@ func CheckTakeOver(config Config, existing Existing) error {
 	if _, err := c.data.onDisk(); err != nil {
 		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
 	}
-	if _, err := c.files.Former(existing.ConfigFile); err != nil {
+	if _, err := c.files.Former(configFile); err != nil {
 		return err
 	}
 	return c.server.requireProtections(c.lifetime, true)
 }
 
-// TakeOverPreview describes the configuration of a server before and after TakeOver. The maps hold
-// PostgreSQL parameters by their lowercase names, and omit those that have their default value.
-type TakeOverPreview struct {
-	Files   map[string]string // from postgresql.conf and the files that it includes
-	Altered map[string]string // from ALTER SYSTEM
-	After   map[string]string // in effect after TakeOver, with placeholders for the replication state
-	HBA     []string          // the rules in pg_hba.conf after TakeOver
-}
-
-// PreviewTakeOver returns the effect of TakeOver on the configuration, without changing anything.
-// Unlike CheckTakeOver, it needs no binaries, applies no defaults to config, and treats missing
-// files as empty.
-func PreviewTakeOver(config Config, existing Existing) (TakeOverPreview, error) {
-	config.Logger = slog.New(slog.DiscardHandler)
-	config.version = maxVersion * 10000
-	if text, err := datadir.Major(config.DataDir); err == nil {
+// PreviewTakeOver implements servercheck.Inspector.
+func (i inspector) PreviewTakeOver(configFile string) (servercheck.TakeOverPreview, error) {
+	i.config.Logger = slog.New(slog.DiscardHandler)
+	i.config.version = bindir.MaxMajor * 10000
+	if text, err := datadir.Major(i.config.DataDir); err == nil {
 		major, _ := strconv.Atoi(text) // CheckTakeOver reports an invalid version
-		config.version = major * 10000
+		i.config.version = major * 10000
 	}
 	files := conf.Files{
-		Config:     config.files(config.Archive.Command),
-		Parameters: config.Parameters,
-		HBA:        config.HBA,
-		SyncSlots:  config.SyncSlots,
+		Config:     i.config.files(i.config.Archive.Command),
+		Parameters: i.config.Parameters,
+		HBA:        i.config.HBA,
+		SyncSlots:  i.config.SyncSlots,
 	}
 	var (
-		preview TakeOverPreview
+		preview servercheck.TakeOverPreview
 		hba     string
 		err     error
 	)
-	preview.Files, preview.Altered, preview.After, hba, err = files.Preview(existing.ConfigFile)
+	preview.Files, preview.Altered, preview.After, hba, err = files.Preview(configFile)
 	for rule := range strings.SplitSeq(hba, "\n") {
 		if rule != "" && !strings.HasPrefix(rule, "#") {
 			preview.HBA = append(preview.HBA, rule)
@@ -82,7 +72,7 @@ func PreviewTakeOver(config Config, existing Existing) (TakeOverPreview, error) 
 
 // takeOver stops a server that another agent started. It does the slow work before the shutdown, to
 // keep the downtime short.
-func (f *bootstrapper) takeOver(ctx context.Context, existing Existing) error {
+func (f *bootstrapper) takeOver(ctx context.Context, configFile string) error {
 	if err := f.server.requireProtections(ctx, true); err != nil {
 		return err
 	}
@@ -102,7 +92,7 @@ func (f *bootstrapper) takeOver(ctx context.Context, existing Existing) error {
 	if err := f.cfg.account.RemoveDurably(f.dataPath("postmaster.opts")); err != nil {
 		return err
 	}
-	return f.keepFormer(existing)
+	return f.keepFormer(configFile)
 }
 
 // prepareStop runs a checkpoint. On a primary it first creates the roles, so that adoptData does
@@ -162,11 +152,9 @@ func (f *bootstrapper) dropFormerSlot(name string) {
 	}
 }
 
-// Standalone returns the postgresql.conf, pg_hba.conf and pg_ident.conf, by name, with which the server
-// would keep its settings and its archive without a controller. Commits then wait for no standby. The
-// overrides replace any setting, such as hba_file. Standalone makes no changes.
-func Standalone(config Config, overrides map[string]string) (map[string]string, error) {
-	cfg, err := config.complete()
+// Standalone implements servercheck.Inspector.
+func (i inspector) Standalone(overrides map[string]string) (map[string]string, error) {
+	cfg, err := i.config.complete()
 	if err != nil {
 		return nil, err
 	}
@@ -179,7 +167,7 @@ func Standalone(config Config, overrides map[string]string) (map[string]string, 
 // the controller's state files. Commits do not wait for any standby until the other agent
 // configures that. GiveBack fails while a controller is using the state directory. It is
 // idempotent.
-func GiveBack(config Config, existing Existing) error {
+func GiveBack(config Config, configFile string) error {
 	cfg, err := config.complete()
 	if err != nil {
 		return err
@@ -191,12 +179,12 @@ func GiveBack(config Config, existing Existing) error {
 	if err != nil {
 		return fmt.Errorf("could not hand back server in %s: %w", cfg.DataDir, err)
 	}
-	return errors.Join(giveBack(cfg, existing), process.Unlock(lock))
+	return errors.Join(giveBack(cfg, configFile), process.Unlock(lock))
 }
 
-func giveBack(cfg Config, existing Existing) error {
+func giveBack(cfg Config, configFile string) error {
 	files := conf.Files{Config: cfg.files("")}
-	if err := files.GiveBack(existing.ConfigFile); err != nil {
+	if err := files.GiveBack(configFile); err != nil {
 		return err
 	}
 	pid, err := process.Running(cfg.DataDir)

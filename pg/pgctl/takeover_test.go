@@ -25,21 +25,21 @@ func TestTakeOver(t *testing.T) {
 	a := newNode(t, "a", func(cfg *pgctl.Config) {
 		cfg.DataDir, cfg.Port, cfg.SocketDir = before.cfg.DataDir, before.cfg.Port, before.cfg.StateDir
 	})
-	existing := pgctl.Existing{}
-	require.NoError(t, pgctl.CheckTakeOver(a.cfg, existing))
+	configFile := ""
+	require.NoError(t, pgctl.Inspect(a.cfg).CheckTakeOver(configFile))
 	require.Equal(t, "7", before.sql("SELECT i FROM t"))
-	require.NoError(t, a.TakeOver(a.ctx(), existing))
+	require.NoError(t, a.TakeOver(a.ctx(), configFile))
 	require.Equal(t, pg.ProcessStopped, a.status().Process)
-	require.NoError(t, a.TakeOver(a.ctx(), existing), "again")
-	require.NoError(t, a.Adopt(a.ctx(), existing))
+	require.NoError(t, a.TakeOver(a.ctx(), configFile), "again")
+	require.NoError(t, a.Adopt(a.ctx(), configFile))
 	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
 	require.Equal(t, "7", before.sql("SELECT i FROM t"))
 	require.Equal(t, rules, a.read("pg_hba.conf.old"))
 
-	require.ErrorContains(t, pgctl.GiveBack(a.cfg, existing), "in use by another controller")
+	require.ErrorContains(t, pgctl.GiveBack(a.cfg, configFile), "in use by another controller")
 	require.NoError(t, a.Close())
-	require.NoError(t, pgctl.GiveBack(a.cfg, existing))
-	require.NoError(t, pgctl.GiveBack(a.cfg, existing), "again")
+	require.NoError(t, pgctl.GiveBack(a.cfg, configFile))
+	require.NoError(t, pgctl.GiveBack(a.cfg, configFile), "again")
 	require.Equal(t, rules, a.read("pg_hba.conf"))
 	require.NotContains(t, a.read("postgresql.conf"), "pghad.conf")
 	before.await("the server reloads its original configuration", func() bool {
@@ -57,7 +57,7 @@ func TestAdoptionRemembersTheSynchronousStandbys(t *testing.T) {
 	a.place(filepath.Join(a.cfg.DataDir, "postgresql.conf"), "synchronous_standby_names = 'overridden'\n")
 	a.place(filepath.Join(a.cfg.DataDir, "postgresql.auto.conf"), "synchronous_standby_names = 'ANY 1 (x, y)'\n")
 	for range 2 { // The first call removes the setting from the files.
-		require.NoError(t, a.Adopt(a.ctx(), pgctl.Existing{}))
+		require.NoError(t, a.Adopt(a.ctx(), ""))
 		disk, err := a.OnDisk(a.ctx())
 		require.NoError(t, err)
 		require.Equal(t, "ANY 1 (x, y)", disk.FormerSync)

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
@@ -39,7 +40,7 @@ func TestParametersThatDoNotStart(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	cfg := validConfig(t)
-	if version, err := pgctl.Version(cfg.BinDir); err != nil || version < 150000 {
+	if version, err := bindir.Version(cfg.BinDir); err != nil || version < 150000 {
 		testbed.Skipf(t, "PostgreSQL %s does not support a trial start", strconv.Itoa(version))
 	}
 	for _, tc := range unstartableParameters {
@@ -79,7 +80,7 @@ func TestTrialPredictsStart(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
-	if version, err := pgctl.Version(a.cfg.BinDir); err != nil || version < 150000 {
+	if version, err := bindir.Version(a.cfg.BinDir); err != nil || version < 150000 {
 		testbed.Skipf(t, "PostgreSQL %s does not support a trial start", strconv.Itoa(version))
 	}
 	usual := a.cfg.Parameters

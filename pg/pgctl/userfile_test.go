@@ -196,8 +196,8 @@ func TestOverriddenDuringAChange(t *testing.T) {
 	var armed atomic.Bool
 	var override func()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		cfg.ConnectTimeout, cfg.ReloadTimeout = 2*time.Second, testTimeout/2
-		cfg.Effects.After = func(name string) {
+		cfg.Timeouts().Connect, cfg.Timeouts().Reload = 2*time.Second, testTimeout/2
+		cfg.Hooks().After = func(name string) {
 			if name == "reload" && armed.Swap(false) {
 				override()
 			}

@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// silentWorkFactor times Config.SourceTimeout is how long a tool may wait for work that this host
+// silentWorkFactor times timeouts.Source is how long a tool may wait for work that this host
 // cannot observe: the source's checkpoint or file list, or whatever a CloneCommand has asked
 // another host to do. A source that has died is detected much sooner; see sourceKeepalives.
 const silentWorkFactor = 30
@@ -21,7 +21,7 @@ const silentWorkFactor = 30
 var tablespaceProgress = regexp.MustCompile(`(\d+)/(\d+) tablespace`)
 
 // runCopyTool runs a tool that copies data for as long as it makes progress. While a PostgreSQL
-// binary is transferring data, it may stall for Config.SourceTimeout.
+// binary is transferring data, it may stall for timeouts.Source.
 func (b *base) runCopyTool(ctx context.Context, tool process.Tool) error {
 	var (
 		pid, idle    atomic.Int64
@@ -39,11 +39,11 @@ func (b *base) runCopyTool(ctx context.Context, tool process.Tool) error {
 		}
 		line(text)
 	}
-	ctx, cancel := timectx.WhileAdvancing(ctx, b.clock, silentWorkFactor*b.cfg.SourceTimeout, name, func() uint64 {
+	ctx, cancel := timectx.WhileAdvancing(ctx, b.clock, silentWorkFactor*b.cfg.timeouts.Source, name, func() uint64 {
 		return treeWork(int(pid.Load()), procfs.All())
 	})
 	defer cancel()
-	ctx, cancel = timectx.WhileAdvancing(ctx, b.clock, b.cfg.SourceTimeout, name, func() uint64 {
+	ctx, cancel = timectx.WhileAdvancing(ctx, b.clock, b.cfg.timeouts.Source, name, func() uint64 {
 		if !transferring.Load() {
 			idle.Add(1)
 		}

@@ -36,7 +36,7 @@ func TestCopyToolTimeouts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			mock, printed, done := clock.NewMock(), make(chan string, 1), make(chan error, 1)
-			b := &base{cfg: Config{BinDir: tc.binDir, SourceTimeout: limit}, clock: mock}
+			b := &base{cfg: Config{BinDir: tc.binDir, timeouts: timeouts{Source: limit}}, clock: mock}
 			began := mock.Now()
 			go func() {
 				done <- b.runCopyTool(t.Context(), process.Tool{

@@ -20,14 +20,19 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
-var _ pg.Controller = (*Witness)(nil)
-
-// Witness is the controller of a node that stores only WAL; see pg.FeatureWitness for its contract. It
-// receives and serves WAL in this process, needs no PostgreSQL binaries, and works with every major
+// Witness is the controller of a node that stores only WAL; see pg.FeatureWitness for its contract.
+// It receives and serves WAL in this process, needs no PostgreSQL binaries, and works with every major
 // version. Unlike a PostgreSQL server, it stops when it is closed.
 //
 // A Witness is safe for concurrent use.
 type Witness struct {
+	pg.Controller
+
+	witness *witness
+}
+
+// witness implements pg.Controller for a Witness.
+type witness struct {
 	withoutData
 
 	config WitnessConfig
@@ -65,7 +70,7 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s: %w", cfg.StateDir, err)
 	}
-	w := &Witness{
+	w := &witness{
 		config:     config,
 		cfg:        cfg,
 		peers:      newWitnessPeers(cfg),
@@ -82,7 +87,7 @@ func NewWitness(config WitnessConfig) (*Witness, error) {
 	if err := w.peers.credentials.setPassword(cfg.ReplicationPassword); err != nil {
 		return nil, errors.Join(err, process.Unlock(lock))
 	}
-	return w, nil
+	return &Witness{Controller: w, witness: w}, nil
 }
 
 // newWitnessPeers returns peers that use only the physical replication protocol. A witness may not
@@ -93,7 +98,9 @@ func newWitnessPeers(cfg Config) *peers {
 }
 
 // Close stops the witness and releases its resources.
-func (w *Witness) Close() error {
+func (w *Witness) Close() error { return w.witness.close() }
+
+func (w *witness) close() error {
 	err := w.Stop(context.Background(), pg.StopFast)
 	w.peers.remote.Close()
 	w.operation.Lock()
@@ -108,31 +115,31 @@ func (w *Witness) Close() error {
 // SetReplicationPassword changes the password of the replication role. The previous password
 // remains valid until another server has accepted the new one.
 func (w *Witness) SetReplicationPassword(password string) error {
-	if password == "" && !w.cfg.hasWitnessCertificate() || checkPassword(password) != nil {
+	if password == "" && !w.witness.cfg.hasWitnessCertificate() || checkPassword(password) != nil {
 		return errPassword
 	}
-	return w.peers.credentials.setPassword(password)
+	return w.witness.peers.credentials.setPassword(password)
 }
 
 // SetMaxWALSize changes WitnessConfig.MaxWALSize.
-func (w *Witness) SetMaxWALSize(size uint64) { w.maxSize.Store(size) }
+func (w *Witness) SetMaxWALSize(size uint64) { w.witness.maxSize.Store(size) }
 
 // Supports implements pg.Controller.
-func (*Witness) Supports(feature pg.Feature) bool {
+func (*witness) Supports(feature pg.Feature) bool {
 	return slices.Contains([]pg.Feature{pg.FeatureWitness, pg.FeatureProbe, pg.FeatureCheckStream, pg.FeatureAccess}, feature)
 }
 
 // KeepWAL implements pg.Controller.
-func (w *Witness) KeepWAL(_ context.Context, from pg.LSN) { w.needed.Store(uint64(from)) }
+func (w *witness) KeepWAL(_ context.Context, from pg.LSN) { w.needed.Store(uint64(from)) }
 
-func (w *Witness) running() *witnessServer {
+func (w *witness) running() *witnessServer {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.server
 }
 
 // setServer records that the server has started, or that it has ended if server is nil.
-func (w *Witness) setServer(server *witnessServer, ended pg.Process) {
+func (w *witness) setServer(server *witnessServer, ended pg.Process) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.server = server
@@ -143,7 +150,7 @@ func (w *Witness) setServer(server *witnessServer, ended pg.Process) {
 }
 
 // Status implements pg.Controller.
-func (w *Witness) Status(context.Context) (pg.Status, error) {
+func (w *witness) Status(context.Context) (pg.Status, error) {
 	sampled := w.cfg.Clock.Now()
 	if server := w.running(); server != nil && server.store.Scan() != nil {
 		w.operation.Lock()
@@ -166,7 +173,7 @@ func (w *Witness) Status(context.Context) (pg.Status, error) {
 }
 
 // WaitChange implements pg.Controller.
-func (w *Witness) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
+func (w *witness) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 	for {
 		w.mu.Lock()
 		generation := w.generation
@@ -184,7 +191,7 @@ func (w *Witness) WaitChange(ctx context.Context, seen uint64) (uint64, error) {
 }
 
 // OnDisk implements pg.Controller.
-func (w *Witness) OnDisk(context.Context) (pg.OnDisk, error) {
+func (w *witness) OnDisk(context.Context) (pg.OnDisk, error) {
 	kept, err := host.Exists(w.path(witnessPrevious))
 	if err != nil {
 		return pg.OnDisk{}, err
@@ -212,10 +219,10 @@ func (w *Witness) OnDisk(context.Context) (pg.OnDisk, error) {
 	return disk, nil
 }
 
-func (w *Witness) path(name string) string { return filepath.Join(w.config.Dir, name) }
+func (w *witness) path(name string) string { return filepath.Join(w.config.Dir, name) }
 
 // StartStandby implements pg.Controller. It returns pg.ErrCorrupt if the end of the WAL is damaged.
-func (w *Witness) StartStandby(ctx context.Context, up pg.Upstream) error {
+func (w *witness) StartStandby(ctx context.Context, up pg.Upstream) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	if w.lock == nil {
@@ -232,7 +239,7 @@ func (w *Witness) StartStandby(ctx context.Context, up pg.Upstream) error {
 }
 
 // Stop implements pg.Controller. Both modes flush the WAL.
-func (w *Witness) Stop(context.Context, pg.StopMode) error {
+func (w *witness) Stop(context.Context, pg.StopMode) error {
 	w.mu.Lock()
 	if w.cancelCopy != nil {
 		w.cancelCopy()
@@ -245,7 +252,7 @@ func (w *Witness) Stop(context.Context, pg.StopMode) error {
 }
 
 // stop returns an error if the position could not be saved. The caller holds the operation lock.
-func (w *Witness) stop() error {
+func (w *witness) stop() error {
 	server := w.running()
 	if server == nil {
 		return nil
@@ -261,7 +268,7 @@ func (w *Witness) stop() error {
 }
 
 // Follow implements pg.Controller.
-func (w *Witness) Follow(_ context.Context, up pg.Upstream) error {
+func (w *witness) Follow(_ context.Context, up pg.Upstream) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	if server := w.running(); server != nil {
@@ -271,10 +278,10 @@ func (w *Witness) Follow(_ context.Context, up pg.Upstream) error {
 }
 
 // Fence implements pg.Controller.
-func (w *Witness) Fence(ctx context.Context) error { return w.StartStandby(ctx, pg.Upstream{}) }
+func (w *witness) Fence(ctx context.Context) error { return w.StartStandby(ctx, pg.Upstream{}) }
 
 // Position implements pg.Controller.
-func (w *Witness) Position(context.Context) (pg.Position, error) {
+func (w *witness) Position(context.Context) (pg.Position, error) {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	server := w.running()
@@ -288,7 +295,7 @@ func (w *Witness) Position(context.Context) (pg.Position, error) {
 }
 
 // Identify implements pg.Controller.
-func (w *Witness) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
+func (w *witness) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
 	remote, err := w.peers.identify(ctx, up)
 	if err != nil {
 		return pg.Remote{}, fmt.Errorf("could not identify the server at %s: %w", up.Address(), err)
@@ -297,7 +304,7 @@ func (w *Witness) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, erro
 }
 
 // CheckStream implements pg.Controller.
-func (w *Witness) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
+func (w *witness) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
 	if err := w.peers.checkStream(ctx, up, own); err != nil {
 		return err
 	}
@@ -308,34 +315,34 @@ func (w *Witness) CheckStream(ctx context.Context, up pg.Upstream, own pg.Positi
 }
 
 // Fingerprint implements pg.Controller.
-func (w *Witness) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
+func (w *witness) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerprint, error) {
 	return w.listings.Fingerprint(walstore.WALDir(w.cfg.DataDir), at)
 }
 
 // CompareWAL implements pg.Controller.
-func (w *Witness) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
+func (w *witness) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
 	return w.peers.compareWAL(ctx, up, f)
 }
 
 // Ping implements pg.Controller.
-func (w *Witness) Ping(ctx context.Context, up pg.Upstream) error {
+func (w *witness) Ping(ctx context.Context, up pg.Upstream) error {
 	return diagnose.Unresponsive(w.peers.tryRoles(ctx, up, false))
 }
 
 // TestTransfer implements pg.Controller.
-func (w *Witness) TestTransfer(ctx context.Context, up pg.Upstream) error {
+func (w *witness) TestTransfer(ctx context.Context, up pg.Upstream) error {
 	return w.peers.testTransfer(ctx, up)
 }
 
 // TryAccess implements pg.Controller. A witness is never rewound, so it tests only replication.
-func (w *Witness) TryAccess(ctx context.Context, up pg.Upstream, _ bool) error {
+func (w *witness) TryAccess(ctx context.Context, up pg.Upstream, _ bool) error {
 	return w.peers.tryAccess(ctx, up, "true", func(ctx context.Context, s *client.Session) error {
 		return identifySystem(ctx, s, new(pg.Remote))
 	})
 }
 
 // SetSync implements pg.Controller. The setting has no effect, as on any standby.
-func (w *Witness) SetSync(_ context.Context, setting pg.SyncSetting) error {
+func (w *witness) SetSync(_ context.Context, setting pg.SyncSetting) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.sync = setting

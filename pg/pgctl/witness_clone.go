@@ -13,16 +13,16 @@ import (
 )
 
 // Clone implements pg.Controller; see pg.FeatureWitness. It removes the old WAL first, to make room.
-func (w *Witness) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+func (w *witness) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return w.clone(ctx, source, false)
 }
 
 // CloneBeside implements pg.Controller.
-func (w *Witness) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+func (w *witness) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return w.clone(ctx, source, true)
 }
 
-func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (minRecovery pg.Position, err error) {
+func (w *witness) clone(ctx context.Context, source pg.Upstream, keep bool) (minRecovery pg.Position, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.operation.Lock()
@@ -56,7 +56,7 @@ func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (min
 }
 
 // copyWAL creates a new store with the source's WAL up to its current position, which it returns.
-func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
+func (w *witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
 	if err := w.remove(witnessNew); err != nil {
 		return minRecovery, err
 	}
@@ -95,7 +95,7 @@ func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery 
 
 // firstSegment returns the start of the oldest WAL that the other nodes need and the source still
 // has.
-func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg.LSN, err error) {
+func (w *witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg.LSN, err error) {
 	// The search can take many requests, so each has its own timeout.
 	request := func() (context.Context, context.CancelFunc) {
 		return timectx.With(ctx, w.cfg.Clock, w.cfg.StreamTimeout, "check for available WAL")
@@ -135,7 +135,7 @@ func (w *Witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg
 }
 
 // remove deletes a store. The rename makes that atomic, because a partial store would look damaged.
-func (w *Witness) remove(name string) error {
+func (w *witness) remove(name string) error {
 	path := w.path(name)
 	trash := w.path(witnessNew)
 	if exists, err := host.Exists(path); err != nil || !exists {
@@ -153,7 +153,7 @@ func (w *Witness) remove(name string) error {
 }
 
 // TakeBack implements pg.Controller.
-func (w *Witness) TakeBack(context.Context) error {
+func (w *witness) TakeBack(context.Context) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	if kept, err := host.Exists(w.path(witnessPrevious)); err != nil || !kept {
@@ -167,18 +167,18 @@ func (w *Witness) TakeBack(context.Context) error {
 }
 
 // GiveUp implements pg.Controller.
-func (w *Witness) GiveUp(context.Context) error {
+func (w *witness) GiveUp(context.Context) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	return w.remove(witnessPrevious)
 }
 
 // CanRetain implements pg.Controller. Retaining only renames a directory, so it needs no room.
-func (w *Witness) CanRetain(context.Context) error { return nil }
+func (w *witness) CanRetain(context.Context) error { return nil }
 
 // Retain implements pg.Controller. If move is false, the files are shared by hard links, which is
 // safe because a witness never overwrites its WAL.
-func (w *Witness) Retain(_ context.Context, label string, move bool) (string, error) {
+func (w *witness) Retain(_ context.Context, label string, move bool) (string, error) {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	if w.running() != nil {

@@ -131,7 +131,7 @@ func (w WitnessConfig) checkDir() error {
 }
 
 // loadTLS reads the certificate files. Like PostgreSQL, the witness names the CAs that it trusts in
-// the handshake, which shows an operator that it has loaded a new one. Witness.certify checks the
+// the handshake, which shows an operator that it has loaded a new one. witness.certify checks the
 // client's certificate.
 func (w WitnessConfig) loadTLS(*tls.ClientHelloInfo) (*tls.Config, error) {
 	certificate, err := tls.LoadX509KeyPair(w.ServerCert, w.ServerKey)
@@ -156,17 +156,10 @@ func (w WitnessConfig) serverTLS() *tls.Config {
 }
 
 // CheckWitness validates the configuration and the directory as NewWitness does, but makes no
-// changes.
-func CheckWitness(config WitnessConfig) error {
-	_, err := config.complete()
-	return err
-}
-
-// CheckWitnessUpstream checks that a witness could connect to the given running server with its
-// replication role. Like CheckWitness, it makes no changes.
-func CheckWitnessUpstream(ctx context.Context, config WitnessConfig, up pg.Upstream) error {
+// changes. Unless up is zero, it also tests the replication connection to that server.
+func CheckWitness(ctx context.Context, config WitnessConfig, up pg.Upstream) error {
 	cfg, err := config.complete()
-	if err != nil {
+	if err != nil || up.IsZero() {
 		return err
 	}
 	p := newWitnessPeers(cfg)

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
@@ -102,7 +103,7 @@ func (r *walReceiver) stream(timeline pg.Timeline) error {
 	slot := ""
 	start := pg.LSN(r.received.Load())
 	if r.up.Slot != "" {
-		slot = "SLOT " + pg.QuoteIdentifier(r.up.Slot) + " "
+		slot = "SLOT " + pgquote.Identifier(r.up.Slot) + " "
 	}
 	err := r.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, start-start%maxSendSize, timeline)})
 	for err == nil {

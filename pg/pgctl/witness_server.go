@@ -32,9 +32,9 @@ const (
 // witnessConnections numbers the connections of all witnesses; see pg.Receiver.PID.
 var witnessConnections atomic.Int64
 
-// witnessServer is one run of a witness. The holder of Witness.operation calls follow and stop.
+// witnessServer is one run of a witness. The holder of witness.operation calls follow and stop.
 type witnessServer struct {
-	w       *Witness
+	w       *witness
 	store   *walstore.Store
 	started time.Time
 
@@ -66,7 +66,7 @@ func (g *taskGroup) stop() {
 	g.running.Wait()
 }
 
-func startWitnessServer(ctx context.Context, w *Witness) (*witnessServer, error) {
+func startWitnessServer(ctx context.Context, w *witness) (*witnessServer, error) {
 	store, err := walstore.Open(w.cfg.account, w.cfg.DataDir, w.maxSize.Load)
 	if err != nil {
 		return nil, err
@@ -238,7 +238,7 @@ func (s *witnessServer) describe(status *pg.Status) {
 }
 
 // certify implements walserver.Server.Certify.
-func (w *Witness) certify(user string, chain []*x509.Certificate) (suffices bool, _ error) {
+func (w *witness) certify(user string, chain []*x509.Certificate) (suffices bool, _ error) {
 	if w.config.ClientCA == "" {
 		return false, nil
 	}

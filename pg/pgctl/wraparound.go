@@ -109,7 +109,7 @@ func (b *base) flushMarker(ctx context.Context, s *client.Session, content strin
 		if err != nil || row[0] == "t" {
 			return marker.end, err
 		}
-		if err := timectx.Sleep(ctx, b.clock, b.cfg.Poll); err != nil {
+		if err := timectx.Sleep(ctx, b.clock, b.cfg.timeouts.Poll); err != nil {
 			return 0, fmt.Errorf("the WAL writer did not flush %s: %w", marker.end, err)
 		}
 	}

@@ -84,7 +84,7 @@ type yieldRun struct {
 	senders []*sender // the walsenders in the latest sample
 }
 
-// prepare writes a record and waits until the target has flushed it. It waits up to YieldPatience
+// prepare writes a record and waits until the target has flushed it. It waits up to timeouts.Yield
 // for the other standbys to do the same. It does not stop anything.
 func (y *yieldRun) prepare(ctx context.Context) error {
 	return y.c.sessions.withProbe(ctx, "check standbys", func(p *probe) error { return y.prepareOn(ctx, p.Session) })
@@ -103,14 +103,14 @@ func (y *yieldRun) prepareOn(ctx context.Context, session *client.Session) error
 		targetCaughtUp := y.to == "" || y.target() != nil
 		missing := y.missing()
 		switch {
-		case targetCaughtUp && (missing == 0 || waited >= y.c.cfg.YieldPatience):
+		case targetCaughtUp && (missing == 0 || waited >= y.c.cfg.timeouts.Yield):
 			return nil
-		case !targetCaughtUp && !y.follows() && waited >= y.c.cfg.YieldPatience:
+		case !targetCaughtUp && !y.follows() && waited >= y.c.cfg.timeouts.Yield:
 			return errors.New("target standby is not streaming from this server")
-		case !targetCaughtUp && waited >= 5*y.c.cfg.YieldPatience:
+		case !targetCaughtUp && waited >= 5*y.c.cfg.timeouts.Yield:
 			return fmt.Errorf("target standby did not flush %s within %s", y.mark, waited.Round(time.Millisecond))
 		}
-		if err := timectx.Sleep(ctx, y.c.clock, min(y.c.cfg.Poll, time.Millisecond)); err != nil {
+		if err := timectx.Sleep(ctx, y.c.clock, min(y.c.cfg.timeouts.Poll, time.Millisecond)); err != nil {
 			return fmt.Errorf("wait for target standby to flush %s: %w", y.mark, err)
 		}
 	}
@@ -246,7 +246,7 @@ func (y *yieldRun) stop(ctx context.Context) error {
 	watch := process.SenderWatch{Postmaster: y.server.pid, DataDir: c.cfg.DataDir}
 	var consumersSeen time.Time
 	for {
-		timer := c.clock.Timer(c.cfg.YieldPatience / 12)
+		timer := c.clock.Timer(c.cfg.timeouts.Yield / 12)
 		select {
 		case <-y.server.gone:
 			timer.Stop()
@@ -261,7 +261,7 @@ func (y *yieldRun) stop(ctx context.Context) error {
 		// The shutdown checkpoint waits for the consumers. The standbys are not to blame for that, and
 		// would miss the checkpoint if they were disconnected now.
 		if y.hasConsumers() {
-			overdue := blocked >= c.cfg.YieldPatience
+			overdue := blocked >= c.cfg.timeouts.Yield
 			y.end(func(s *sender) bool { return s.ending || s.logical && overdue }, "consumer is delaying the shutdown")
 			consumersSeen = now
 			continue
@@ -276,11 +276,11 @@ func (y *yieldRun) stop(ctx context.Context) error {
 				return true
 			// The server then exits cleanly, and the caller finds out whether the target has all WAL.
 			case s == target:
-				return min(blocked, s.idleFor(now)) >= 10*c.cfg.YieldPatience
+				return min(blocked, s.idleFor(now)) >= 10*c.cfg.timeouts.Yield
 			case served: // clients are waiting, so give the others only a moment to finish
-				return blocked >= c.cfg.YieldPatience/6
+				return blocked >= c.cfg.timeouts.Yield/6
 			}
-			return blocked >= c.cfg.YieldPatience
+			return blocked >= c.cfg.timeouts.Yield
 		}, "standby is delaying the shutdown")
 	}
 }

@@ -79,7 +79,7 @@ func TestYield(t *testing.T) {
 func TestYieldRequiresPrimaryAndStandby(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.YieldPatience = 20 * time.Millisecond })
+	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.Timeouts().Yield = 20 * time.Millisecond })
 	b := newStandby(t, "b", a)
 	_, err := b.Yield(b.ctx(), "c")
 	require.ErrorContains(t, err, "not a primary")
@@ -131,7 +131,7 @@ func TestYieldWithFrozenStandbys(t *testing.T) {
 func TestYieldWithAStandbyThatFreezesLate(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = time.Second })
+	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.Timeouts().Yield = time.Second })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	// Keep Yield waiting for the target until the other standby has caught up.
 	thaw := b.freeze(b.receiver())
@@ -160,7 +160,7 @@ func TestYieldWithASlowCheckpoint(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
 	const patience = time.Second
-	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = patience })
+	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.Timeouts().Yield = patience })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	thaw := a.freeze(atoi(t, a.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")))
 	var end pg.Position
@@ -199,7 +199,7 @@ func TestYieldWithoutATarget(t *testing.T) {
 func TestYieldWithASlowConsumer(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", noStreamTimeout, withLogical, func(cfg *pgctl.Config) { cfg.YieldPatience = time.Second })
+	a := newPrimary(t, "a", noStreamTimeout, withLogical, func(cfg *pgctl.Config) { cfg.Timeouts().Yield = time.Second })
 	b := newStandby(t, "b", a)
 	a.sql("SELECT pg_create_logical_replication_slot('cdc', 'test_decoding')")
 	program := exec.CommandContext(t.Context(), filepath.Join(a.cfg.BinDir, "pg_recvlogical"), "--start", "--slot=cdc", "--file=-",
@@ -241,7 +241,7 @@ func TestWorkFollowsTheCheckpointer(t *testing.T) {
 func TestYieldToATargetThatHangs(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.YieldPatience = 3 * time.Second })
+	a := newPrimary(t, "a", noStreamTimeout, func(cfg *pgctl.Config) { cfg.Timeouts().Yield = 3 * time.Second })
 	b, c := newStandby(t, "b", a), newStandby(t, "c", a)
 	// Use a frozen session to hold up the shutdown until the target has been frozen too.
 	client, err := a.connect("client")

@@ -12,7 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/certs"
-	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/internal/pgquote"
 )
 
 // These are the values of --driver, apart from driverAliases.
@@ -120,7 +120,7 @@ func quoteConninfo(value string) string {
 	if !strings.ContainsAny(value, ` '\\`) {
 		return value
 	}
-	return pg.QuoteConninfo(value)
+	return pgquote.Conninfo(value)
 }
 
 // url returns the connection string as a URL. It includes the initial database and its owner if

@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/manualfailover"
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // archiveCheckTimeout limits the delay that an unreachable archive adds to a forced failover.
@@ -20,7 +20,7 @@ const archiveCheckTimeout = 45 * time.Second
 // archiveCheck is the result of comparing the WAL archive with the candidate of a forced failover. The
 // lost nodes may have archived WAL, and may have used timelines, that no running node knows of.
 type archiveCheck struct {
-	survey pgctl.ArchiveSurvey
+	survey servercheck.ArchiveSurvey
 	err    error // why the archive could not be checked
 }
 

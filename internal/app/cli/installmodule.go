@@ -3,8 +3,8 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/module"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 func (a *app) installModule() *cobra.Command {
@@ -22,7 +22,7 @@ headers. A running server loads the module at its next start.`,
 		Example: "  sudo pghad install-module\n  sudo pghad install-module --bin-dir /usr/lib/postgresql/18/bin",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			dir, err := pgctl.ResolveBinDir(binDir, 0)
+			dir, err := bindir.Resolve(binDir, 0)
 			if err != nil {
 				return err
 			}

@@ -18,7 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/osuser"
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 )
 
 func (a *app) psql() *cobra.Command {
@@ -117,7 +117,7 @@ func (fileOrCommand) Type() string { return "file" }
 func (a *app) runPsql(binDir string, s servers, args []string, more ...string) error {
 	program := "psql"
 	if binDir != "" {
-		dir, err := pgctl.ResolveBinDir(binDir, 0)
+		dir, err := bindir.Resolve(binDir, 0)
 		if err != nil {
 			return errors.New(configkey.InKeys(err.Error()))
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace"
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 )
 
 // targetFlags are the flags that specify a recovery target.
@@ -89,8 +89,8 @@ restore, with pghad stopped on every node.`,
 
 // backup converts the flags to a recovery target. It validates them, so that a mistake is found
 // before the backup is copied.
-func (f targetFlags) backup(now time.Time) (pgctl.Backup, error) {
-	backup := pgctl.Backup{Exclusive: f.exclusive, Timeline: f.timeline}
+func (f targetFlags) backup(now time.Time) (pitr.Backup, error) {
+	backup := pitr.Backup{Exclusive: f.exclusive, Timeline: f.timeline}
 	count := 0
 	for target, value := range map[string]string{"time": f.time, "lsn": f.lsn, "name": f.name, "xid": f.xid} {
 		if value != "" {

@@ -11,8 +11,8 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/configkey"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/redact"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // maxSocketPath is the maximum length of a Unix socket path on Linux, in bytes.
@@ -223,7 +223,7 @@ func (l *loader) checkCommands() {
 // checkSettings validates the PostgreSQL parameters and the pg_hba.conf and pg_ident.conf entries.
 func (l *loader) checkSettings() {
 	pg := l.config.Postgres
-	if err := pgctl.CheckSettings(pgctl.Settings{Parameters: pg.Parameters}); err != nil {
+	if err := conf.CheckParameters(pg.Parameters); err != nil {
 		for problem := range strings.SplitSeq(configkey.InKeys(err.Error()), "\n") {
 			l.at("postgres.parameters", strings.TrimPrefix(problem, "parameter "))
 		}
@@ -237,7 +237,7 @@ func (l *loader) checkSettings() {
 		}
 	}
 	for _, line := range pg.HBA {
-		if err := pgctl.CheckHBA(line); err != nil {
+		if err := conf.CheckHBA(line); err != nil {
 			l.at("postgres.hba", fmt.Sprintf("invalid pg_hba.conf entry %q: %v", redact.Rule(line), err))
 		}
 	}
@@ -307,7 +307,7 @@ func (l *loader) rejectUnusedSection(origin string) bool {
 		}
 		shown, isSet := l.config.show(key)
 		// The default locale depends on the host, and earlier releases accepted C here.
-		isDefault := shown == key.Default || key.Name == "initdb.locale" && (shown == "C" || shown == pgctl.DefaultLocale)
+		isDefault := shown == key.Default || key.Name == "initdb.locale" && (shown == "C" || shown == conf.DefaultLocale)
 		if isSet && !isDefault {
 			l.at(key.Name, fmt.Sprintf("applies only to bootstrap_from %s, but the value is %s; remove the key or set bootstrap_from: %[1]s", origin, l.config.BootstrapFrom))
 			return true

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -158,7 +159,7 @@ func bootstrapKeys() []Key {
 			Doc:   "source of a new cluster's data: an empty database cluster (initdb), a backup restored by backup.command (backup), the data directory of a cleanly stopped server (existing), or a source cluster to replicate from (standby)",
 		},
 		{
-			Name: "initdb.locale", scope: local, Note: pgctl.DefaultLocale, field: func(c *Config) any { return &c.Initdb.Locale },
+			Name: "initdb.locale", scope: local, Note: conf.DefaultLocale, field: func(c *Config) any { return &c.Initdb.Locale },
 			Doc: "locale of a new cluster, which must be installed on every node; the default is C if the host lacks C.UTF-8 or the encoding is not UTF8; like all initdb keys, it is used only when the cluster is created",
 		},
 		{

@@ -24,7 +24,6 @@ import (
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 const (
@@ -114,7 +113,7 @@ func (j *Journal) standIns() []setup.Service {
 // stopOldService shuts the server down cleanly. After an error, the handover is reverted.
 func (j *Journal) stopOldService(ctx context.Context) error {
 	// After a power failure, only the old service can recover the data.
-	if pid, _ := pgctl.Running(j.DataDir); pid == 0 {
+	if pid, _ := process.Running(j.DataDir); pid == 0 {
 		return errors.New("the handover was interrupted while PostgreSQL was stopping")
 	}
 	// systemd must not restart the server, or stop the units that depend on it, when it exits.
@@ -284,7 +283,7 @@ func awaitWrites(ctx context.Context, cfg *config.Config, store dcs.Store) error
 			return fmt.Errorf("could not read the store: %w", err)
 		}
 		// After a reboot, the records may be out of date, so the server must also be running.
-		pid, _ := pgctl.Running(cfg.Postgres.DataDir)
+		pid, _ := process.Running(cfg.Postgres.DataDir)
 		if pid != 0 && clusterview.NewReading(cfg, records).Judge().Code == clusterstate.Accepting {
 			return nil
 		}
@@ -296,7 +295,7 @@ func awaitWrites(ctx context.Context, cfg *config.Config, store dcs.Store) error
 // revert returns the server to its old service. The cluster's records may remain, and the next attempt
 // continues with them, because no election is possible without this node.
 func (j *Journal) revert(ctx context.Context) error {
-	pid, err := pgctl.Running(j.DataDir)
+	pid, err := process.Running(j.DataDir)
 	if err != nil {
 		return err
 	}

@@ -20,6 +20,8 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/operation"
+	"github.com/pghad/pghad/internal/pgquote"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/major"
@@ -101,7 +103,7 @@ func (d *departure) inspect(ctx context.Context, cfg *config.Config, store dcs.S
 	if d.major, err = major.Version(d.DataDir); err != nil {
 		return err
 	}
-	if d.binDir, err = pgctl.ResolveBinDir(cfg.Postgres.BinDir, d.major); err != nil {
+	if d.binDir, err = bindir.Resolve(cfg.Postgres.BinDir, d.major); err != nil {
 		return err
 	}
 	if d.controller, err = localnode.CurrentControllerConfig(ctx, cfg, store); err != nil {
@@ -240,7 +242,7 @@ func (j *Journal) markRead() {
 // would admit the replication role with its password alone.
 func (j *Journal) lockRoles(ctx context.Context) {
 	for _, role := range j.Roles {
-		statement := "ALTER ROLE " + pg.QuoteIdentifier(role) + " NOLOGIN"
+		statement := "ALTER ROLE " + pgquote.Identifier(role) + " NOLOGIN"
 		if err := j.execute(ctx, statement); err != nil {
 			j.report(fmt.Sprintf("warning: could not run %s: %s", statement, err))
 		}

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/redact"
-	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -37,7 +37,7 @@ func (d *departure) stageAccess() error {
 	d.Roles = nil
 	// Clients of a server without an earlier state may depend on any rule or role.
 	if !d.converted || d.controller.UnmanagedRole {
-		files, err := pgctl.Standalone(d.controller, nil)
+		files, err := pgctl.Inspect(d.controller).Standalone(nil)
 		d.stageRules(conf.HBAFile, files[conf.HBAFile])
 		d.stageRules(conf.IdentFile, files[conf.IdentFile])
 		d.remaining.addf("The access rules remain as they are, and so do the roles %s.", listOf(roles))
@@ -57,7 +57,7 @@ func (d *departure) stageAccess() error {
 	}
 	// The user may have relied on pghad's rules for the socket.
 	if !slices.ContainsFunc(conf.SplitRules(strings.Join(rules, "\n")), coversLocalSuperuser) {
-		rules = slices.Insert(rules, 0, "local all "+pg.QuoteIdentifier(d.Superuser)+" peer")
+		rules = slices.Insert(rules, 0, "local all "+pgquote.Identifier(d.Superuser)+" peer")
 	}
 	d.stageRules(conf.HBAFile, strings.Join(rules, "\n")+"\n")
 	d.remaining.addf("%s gets your current access rules, without comments or includes: %s.", d.target(conf.HBAFile), summarizeRules(rules))

@@ -29,7 +29,7 @@ var issuerParameters = []string{"ssl_ca_file", "ssl_crl_file", "ssl_crl_dir"}
 
 // currentSettings returns what the server's files would contain if nothing were reversed.
 func (d *departure) currentSettings() (map[string]string, error) {
-	files, err := pgctl.Standalone(d.controller, nil)
+	files, err := pgctl.Inspect(d.controller).Standalone(nil)
 	return conf.SettingsIn(files[conf.MainFile]), err
 }
 

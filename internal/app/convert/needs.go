@@ -14,8 +14,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/shell"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // Needs returns what the host of a node must provide.
@@ -144,8 +144,8 @@ func (p *Plan) chooseBinDir(requested string) string {
 	if requested != "" {
 		return requested
 	}
-	found, _ := pgctl.FindBinDirOf(p.major()) // Stat fails too.
-	usual, _ := os.Stat(found)                // SameFile is false for a missing file.
+	found, _ := bindir.Find(p.major()) // Stat fails too.
+	usual, _ := os.Stat(found)         // SameFile is false for a missing file.
 	running, _ := os.Stat(p.Paths["BINDIR"])
 	if os.SameFile(usual, running) {
 		return ""

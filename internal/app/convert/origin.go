@@ -10,8 +10,8 @@ import (
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // origin describes a server before its conversion, so that a departure can take it back. Its JSON is
@@ -81,7 +81,7 @@ func (p *Plan) describeOrigin(j *Journal) *origin {
 		CommandLine: map[string]string{},
 		Altered:     p.altered,
 	}
-	pid, _ := pgctl.Running(j.DataDir) // The caller has checked that.
+	pid, _ := process.Running(j.DataDir) // The caller has checked that.
 	arguments := strings.ReplaceAll(strings.Join(procfs.Arguments(pid), " "), "-", "_")
 	for name, parameter := range fileParameters {
 		path := p.Settings[parameter]

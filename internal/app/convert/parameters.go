@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -79,7 +80,7 @@ func (p *Plan) planParameters() error {
 }
 
 // preview returns the server's settings now, and under pghad with the given postgres.parameters.
-func (p *Plan) preview(parameters map[string]string) (pgctl.TakeOverPreview, error) {
+func (p *Plan) preview(parameters map[string]string) (servercheck.TakeOverPreview, error) {
 	controller := pgctl.Config{
 		DataDir:       p.Settings["data_directory"],
 		Name:          p.Self.Name,
@@ -87,7 +88,7 @@ func (p *Plan) preview(parameters map[string]string) (pgctl.TakeOverPreview, err
 		Archive:       pgctl.Archive{Command: p.archiveCommand()},
 		StreamTimeout: 8 * time.Second, // with the default timing
 	}
-	return pgctl.PreviewTakeOver(controller, pgctl.Existing{ConfigFile: p.Settings["config_file"]})
+	return pgctl.Inspect(controller).PreviewTakeOver(p.Settings["config_file"])
 }
 
 // keepParameters adds the current values that the takeover would lose to postgres.parameters.

@@ -12,11 +12,11 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
-	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // superuser is the name of the role and of the database that every node of pghad init uses.
@@ -30,7 +30,7 @@ func runningServer(dataDir string) (datadir.PidFile, bool) {
 		return file, false
 	}
 	// An error counts as running: a process with another group exists, but cannot be inspected.
-	pid, err := pgctl.Running(dataDir)
+	pid, err := process.Running(dataDir)
 	return file, pid != 0 || err != nil
 }
 
@@ -73,11 +73,11 @@ func (j *Journal) connect(ctx context.Context, database string) (*pgconn.PgConn,
 		return nil, errors.New("PostgreSQL is not running in " + j.DataDir)
 	}
 	conninfo := []string{
-		"host=" + pg.QuoteConninfo(file.SocketDir),
+		"host=" + pgquote.Conninfo(file.SocketDir),
 		"port=" + strconv.Itoa(file.Port),
-		"user=" + pg.QuoteConninfo(cmp.Or(j.Superuser, superuser)),
-		"dbname=" + pg.QuoteConninfo(database),
-		"passfile=" + pg.QuoteConninfo(os.Getenv("HOME")+"/.pgpass"),
+		"user=" + pgquote.Conninfo(cmp.Or(j.Superuser, superuser)),
+		"dbname=" + pgquote.Conninfo(database),
+		"passfile=" + pgquote.Conninfo(os.Getenv("HOME")+"/.pgpass"),
 		"connect_timeout=30",
 		"search_path=pg_catalog", // The owner of a database must not redefine what the superuser calls.
 		"statement_timeout=5min",

@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // This file finds out what runs the existing server.
@@ -25,7 +25,7 @@ var (
 // findService returns the service that can start the server again. It fails if another program manages
 // the server, because that program would restart it or promote a standby.
 func findService(ctx context.Context, place setup.Place, cluster string, s server) (setup.Service, error) {
-	pid, err := pgctl.Running(s.Settings["data_directory"])
+	pid, err := process.Running(s.Settings["data_directory"])
 	if err != nil {
 		return setup.Service{}, err
 	}
@@ -115,7 +115,7 @@ var ordinaryVariable = regexp.MustCompile(`^(PATH|HOME|USER|LOGNAME|SHELL|SHLVL|
 
 // serverEnvironment returns the environment of a running server, as NAME=VALUE.
 func serverEnvironment(dataDir string) []string {
-	pid, _ := pgctl.Running(dataDir) // The callers have checked that.
+	pid, _ := process.Running(dataDir) // The callers have checked that.
 	text, _ := os.ReadFile(procfs.Path(pid, "environ"))
 	return strings.Split(string(text), "\x00")
 }

@@ -12,8 +12,8 @@ import (
 
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // This file plans what happens to the units and the log of a converted server.
@@ -115,7 +115,7 @@ func (p *Plan) planLog(dataDir string) {
 // logFile returns the file that receives a running server's standard error, or "" if the agent cannot
 // use it.
 func logFile(dataDir string) string {
-	pid, _ := pgctl.Running(dataDir) // The callers have checked that.
+	pid, _ := process.Running(dataDir) // The callers have checked that.
 	path, err := os.Readlink(procfs.Path(pid, "fd/2"))
 	if err != nil || !filepath.IsAbs(path) {
 		return ""

@@ -12,8 +12,8 @@ import (
 
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/test/testbed"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // twoVersions returns a postgres.bin_dir that selects between the installed binaries and a copy that
@@ -21,7 +21,7 @@ import (
 func twoVersions(t *testing.T) (binDir, older string) {
 	t.Helper()
 	older = testbed.NeedPostgres(t)
-	version, err := pgctl.Version(older)
+	version, err := bindir.Version(older)
 	require.NoError(t, err)
 	major := version / 10000
 	root := testbed.Dir(t)

@@ -7,10 +7,10 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -27,7 +27,7 @@ func (f bootstrapController) Init(ctx context.Context) error {
 	switch f.cfg.BootstrapFrom {
 	case config.FromBackup:
 		b := f.cfg.Backup
-		backup := pgctl.Backup{Target: b.Target, Value: b.Value, Exclusive: b.Exclusive, Timeline: b.Timeline}
+		backup := pitr.Backup{Target: b.Target, Value: b.Value, Exclusive: b.Exclusive, Timeline: b.Timeline}
 		if normal, err := backup.Normalize(); err == nil { // otherwise PostgreSQL may still accept the value
 			backup = normal
 		}
@@ -35,7 +35,7 @@ func (f bootstrapController) Init(ctx context.Context) error {
 		backup.RestoreCommand = b.RestoreCommand
 		return f.Restore(ctx, backup)
 	case config.FromExisting:
-		return f.Adopt(ctx, localnode.AdoptionConfig(f.cfg))
+		return f.Adopt(ctx, f.cfg.Existing.ConfigFile)
 	}
 	return f.Controller.Init(ctx)
 }

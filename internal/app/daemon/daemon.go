@@ -365,7 +365,7 @@ func (a *agent) nodeConfig(cfg *config.Config, peerAPI *peerAPI) ha.NodeConfig {
 func (a *agent) takeOver(ctx context.Context, start startConfig, server bootstrapController) error {
 	cfg := start.Config
 	if localnode.HasMark(cfg, statedir.ReleaseFile) { // After a fallback, the cluster may exist, and no bootstrap would do this.
-		if err := server.TakeOver(ctx, localnode.AdoptionConfig(cfg)); err != nil {
+		if err := server.TakeOver(ctx, cfg.Existing.ConfigFile); err != nil {
 			return err
 		}
 		return durable.Remove(filepath.Join(cfg.Postgres.StateDir, statedir.ReleaseFile))
@@ -374,7 +374,7 @@ func (a *agent) takeOver(ctx context.Context, start startConfig, server bootstra
 		return nil
 	}
 	a.Logger.InfoContext(ctx, "restarting PostgreSQL to take it over from Patroni", "patroni", cfg.Existing.Patroni)
-	return server.TakeOver(ctx, localnode.AdoptionConfig(cfg))
+	return server.TakeOver(ctx, cfg.Existing.ConfigFile)
 }
 
 // finishNode cleans up after a node that has ended with err.

@@ -40,7 +40,7 @@ func GiveBack(ctx context.Context, cfg *config.Config, logger *slog.Logger) (run
 		return false, cfg.Problem(key, "maintenance mode is off, so stopping pghad would stop PostgreSQL and cause a failover; "+
 			"with pghad running, run pghad maintenance enable --wait, and then stop pghad on this node (PostgreSQL keeps running)")
 	}
-	if err := pgctl.GiveBack(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
+	if err := pgctl.GiveBack(localnode.ControllerConfig(cfg, at, "", logger), cfg.Existing.ConfigFile); err != nil {
 		return false, fmt.Errorf("%w; make sure that pghad is stopped on this node: systemctl disable --now pghad", err)
 	}
 	if err := deleteRecordsIfLast(ctx, cfg, store, now); err != nil {

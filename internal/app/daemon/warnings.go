@@ -142,7 +142,7 @@ func watchWarnings(w *watched, logger *slog.Logger) *warningWatch {
 	current := w.settings.current.Load
 	return newWarningWatch(logger,
 		warningSource{interval: rarely, fetch: w.certificates.Warnings},
-		warningSource{interval: often, fetch: w.controller.CodedWarnings},
+		warningSource{interval: often, fetch: w.controller.Warnings},
 		warningSource{interval: often, fetch: func(context.Context) ([]pg.Warning, error) {
 			return warn.DiskSpace.Each(localnode.LowSpaceWarnings(current(), durable.Space)...), nil
 		}},

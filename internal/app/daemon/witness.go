@@ -18,7 +18,7 @@ import (
 type nodeController interface {
 	ha.PostgresController
 	Reconfigure(ctx context.Context, s pgctl.Settings) error
-	CodedWarnings(ctx context.Context) ([]pg.Warning, error)
+	Warnings(ctx context.Context) ([]pg.Warning, error)
 	Close() error
 }
 
@@ -57,8 +57,8 @@ func (w *witnessController) Reconfigure(_ context.Context, s pgctl.Settings) err
 	return nil
 }
 
-// CodedWarnings reports a change of the configuration that the witness cannot apply while it runs.
-func (w *witnessController) CodedWarnings(context.Context) ([]pg.Warning, error) {
+// Warnings reports a change of the configuration that the witness cannot apply while it runs.
+func (w *witnessController) Warnings(context.Context) ([]pg.Warning, error) {
 	if !w.moved.Load() {
 		return nil, nil
 	}

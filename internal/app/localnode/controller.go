@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -125,11 +126,6 @@ func CertificatesIn(path string) []*x509.Certificate {
 	return certs.Parse(text)
 }
 
-// AdoptionConfig describes the existing server that the node adopts.
-func AdoptionConfig(cfg *config.Config) pgctl.Existing {
-	return pgctl.Existing{ConfigFile: cfg.Existing.ConfigFile}
-}
-
 // InitialDatabaseSQL returns a function that builds the SQL to create the application database and
 // its owner. It returns nil if initdb.database is not set.
 func InitialDatabaseSQL(i config.Initdb) func() ([]string, error) {
@@ -137,7 +133,7 @@ func InitialDatabaseSQL(i config.Initdb) func() ([]string, error) {
 		return nil
 	}
 	return func() ([]string, error) {
-		role := `CREATE ROLE ` + pg.QuoteIdentifier(i.Role()) + ` LOGIN`
+		role := `CREATE ROLE ` + pgquote.Identifier(i.Role()) + ` LOGIN`
 		if i.PasswordFile != "" {
 			password, err := config.ReadSecretFile(i.PasswordFile)
 			if err != nil {
@@ -145,7 +141,7 @@ func InitialDatabaseSQL(i config.Initdb) func() ([]string, error) {
 			}
 			role += ` PASSWORD E'` + strings.NewReplacer(`\`, `\\`, `'`, `''`).Replace(password.Reveal()) + `'`
 		}
-		return []string{role, `CREATE DATABASE ` + pg.QuoteIdentifier(i.Database) + ` OWNER ` + pg.QuoteIdentifier(i.Role())}, nil
+		return []string{role, `CREATE DATABASE ` + pgquote.Identifier(i.Database) + ` OWNER ` + pgquote.Identifier(i.Role())}, nil
 	}
 }
 

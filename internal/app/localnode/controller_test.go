@@ -36,10 +36,10 @@ func TestEveryFieldHasAKey(t *testing.T) {
 	t.Parallel()
 	without := []string{
 		"Name", // the node name
-		"ConnectTimeout", "StatementTimeout", "ReloadTimeout", "KillAfter", "FencePatience", "YieldPatience", "PromoteTimeout", "SourceTimeout", "Poll",
-		"Guard.WatchdogMargin", "CommitModule",
+		"FencePatience",
+		"CommitModule",
 		"WitnessUser", "Archive.Timeout", // derived from the certificate, and constant
-		"Effects", "Clock", "Logger", "ReuseCommand", "UnusedTimeline", // supplied by the process
+		"Clock", "Logger", "ReuseCommand", "UnusedTimeline", // supplied by the process
 	}
 	var names []string
 	for _, key := range config.Keys() {

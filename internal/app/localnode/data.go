@@ -8,8 +8,8 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // HoldsData reports whether the data directory contains PostgreSQL data. A directory that cannot be
@@ -24,7 +24,7 @@ func ServerRunning(cfg *config.Config) (bool, error) {
 	if cfg.Witness.Enabled {
 		return false, nil
 	}
-	pid, err := pgctl.Running(cfg.Postgres.DataDir)
+	pid, err := process.Running(cfg.Postgres.DataDir)
 	if err != nil {
 		return false, cfg.Problem("postgres.data_dir", err.Error())
 	}

@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/pg"
 )
 
 const replicationKey = "postgres.replication."
@@ -151,7 +151,7 @@ func cleanRules(lines []string, dir string) []string {
 func pathToken(prefix, path string) conf.Token {
 	text := path
 	if strings.ContainsAny(path, " \t\r,#\"") {
-		text = pg.QuoteIdentifier(path)
+		text = pgquote.Identifier(path)
 	}
 	return conf.Token{Text: prefix + text, Value: prefix + path}
 }

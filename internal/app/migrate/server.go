@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -72,7 +73,7 @@ func (c *converter) parameters() {
 		switch {
 		case !isWritten && writtenByPatroni && alwaysWritten(name):
 			c.report("was not converted, because Patroni has not applied it to this server, whose version may not support it", s)
-		case isWritten && !conf.SameValue(written, value) && !pgctl.Managed(name):
+		case isWritten && !conf.SameValue(written, value) && !conf.IsManaged(name):
 			c.report("was converted, but postgresql.conf has another value, which Patroni has adjusted or not yet updated", s)
 			fallthrough
 		default:
@@ -82,7 +83,7 @@ func (c *converter) parameters() {
 	before := c.parametersBefore(files, wanted)
 	c.managedParameters(before)
 	for name, value := range wanted {
-		if pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{name: value}}) == nil {
+		if conf.CheckParameters(map[string]string{name: value}) == nil {
 			c.put(parametersKey, name, value, configured[name])
 		}
 	}
@@ -96,7 +97,7 @@ func (c *converter) parameters() {
 func alwaysWritten(name string) bool {
 	onlyOnStandbys := name == "recovery_min_apply_delay"
 	ofExtension := strings.Contains(name, ".")
-	return !onlyOnStandbys && !ofExtension && !pgctl.Managed(name)
+	return !onlyOnStandbys && !ofExtension && !conf.IsManaged(name)
 }
 
 // configuredParameters returns the parameters in Patroni's effective configuration, by name.
@@ -157,7 +158,7 @@ var postgresDefaults = map[string]string{
 }
 
 // parametersBefore returns the effective parameters under Patroni.
-func (c *converter) parametersBefore(files pgctl.TakeOverPreview, wanted map[string]string) map[string]string {
+func (c *converter) parametersBefore(files servercheck.TakeOverPreview, wanted map[string]string) map[string]string {
 	before := conf.Effective(postgresDefaults, files.Files, wanted)
 	for name, value := range files.Altered {
 		if _, isCommandLine := commandLine[name]; !isCommandLine || name == "wal_keep_size" {
@@ -236,7 +237,7 @@ func (c *converter) compareParameters(before, after, altered map[string]string, 
 		_, isAltered := altered[name]
 		isOverridden := isAltered && s != nil && !conf.SameValue(parameterValue(name, s), old)
 		text := fmt.Sprintf("changes from %q to %q", redact.Parameter(name, old), redact.Parameter(name, now))
-		switch err := pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{name: old}}); {
+		switch err := conf.CheckParameters(map[string]string{name: old}); {
 		case c.dependsOnRole(name):
 			c.report("pghad manages this parameter", s)
 			continue
@@ -250,7 +251,7 @@ func (c *converter) compareParameters(before, after, altered map[string]string, 
 			text = "is no longer run"
 		case name == "unix_socket_directories":
 			text = fmt.Sprintf("changes from %s to %s; set postgres.socket_dir to the directory that local clients use", old, cmp.Or(now, "a private directory"))
-		case err != nil && !pgctl.Managed(name):
+		case err != nil && !conf.IsManaged(name):
 			text += "; " + strings.TrimPrefix(err.Error(), "parameter "+name+" = "+old+": ")
 		case s == nil && old == postgresDefaults[name]:
 			defaults = append(defaults, fmt.Sprintf("%s from %s to %s", name, cmp.Or(old, `""`), now))
@@ -271,11 +272,11 @@ func (c *converter) compareParameters(before, after, altered map[string]string, 
 
 // preview returns the server's configuration now and with the given parameters and the other keys
 // that are converted so far.
-func (c *converter) preview(parameters map[string]string) (pgctl.TakeOverPreview, error) {
+func (c *converter) preview(parameters map[string]string) (servercheck.TakeOverPreview, error) {
 	slots, _ := c.Keys["postgres.slots"].(map[string]string)
-	var existing pgctl.Existing
+	var configFile string
 	if file := c.key("existing.config_file"); file != "" {
-		existing.ConfigFile = c.path(file)
+		configFile = c.path(file)
 	}
 	const streamTimeout = 8 * time.Second // with the default timing
 	isLogical := func(slot string) bool { return slot != "physical" }
@@ -294,7 +295,7 @@ func (c *converter) preview(parameters map[string]string) (pgctl.TakeOverPreview
 		StreamTimeout:   streamTimeout,
 		SyncSlots:       slices.ContainsFunc(slices.Collect(maps.Values(slots)), isLogical),
 	}
-	return osuser.Access(server.DataDir, func(string) (pgctl.TakeOverPreview, error) {
-		return pgctl.PreviewTakeOver(server, existing)
+	return osuser.Access(server.DataDir, func(string) (servercheck.TakeOverPreview, error) {
+		return pgctl.Inspect(server).PreviewTakeOver(configFile)
 	})
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg"
 )
 
 // console is a connection to PgBouncer's admin console. It connects on demand.
@@ -85,7 +85,7 @@ func (c *console) pause(ctx context.Context, database string) error {
 		return err
 	}
 	defer c.close()
-	command := "PAUSE " + pg.QuoteIdentifier(database)
+	command := "PAUSE " + pgquote.Identifier(database)
 	c.conn.Frontend().Send(&pgproto3.Query{String: command})
 	if err := c.conn.Frontend().Flush(); err != nil {
 		return fmt.Errorf("%s failed: %w", command, err)
@@ -121,7 +121,7 @@ func (c *console) listDatabases(ctx context.Context) ([]row, error) {
 		return databases, nil
 	}
 	for _, pool := range hidden {
-		c.try(ctx, "ENABLE "+pg.QuoteIdentifier(pool["database"]))
+		c.try(ctx, "ENABLE "+pgquote.Identifier(pool["database"]))
 	}
 	return c.show(ctx, "DATABASES", "name")
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/internal/pgquote"
 )
 
 // disconnect disconnects the clients of the given server connections.
@@ -44,7 +44,7 @@ func (d *Driver) disconnectAll(ctx context.Context, database string, stuck int) 
 	}
 	d.Logger.WarnContext(ctx, "disconnecting all clients because some are stuck on the former primary; PgBouncer 1.24 or later would keep the others",
 		"database", database, "stuck", stuck)
-	_, err = d.console.run(ctx, "KILL "+pg.QuoteIdentifier(database))
+	_, err = d.console.run(ctx, "KILL "+pgquote.Identifier(database))
 	return err
 }
 

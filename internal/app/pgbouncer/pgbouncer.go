@@ -21,9 +21,9 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/watch"
-	"github.com/pghad/pghad/pg"
 )
 
 const (
@@ -260,9 +260,9 @@ func (d *Driver) resume(ctx context.Context, paused []row) {
 			// PgBouncer caches server_version until the address changes, which an upgrade does not do.
 			// RECONNECT clears the cache, but would also abort a login or end a session.
 			if listed && !slices.ContainsFunc(servers, func(server row) bool { return server["database"] == name }) {
-				d.console.try(ctx, "RECONNECT "+pg.QuoteIdentifier(name))
+				d.console.try(ctx, "RECONNECT "+pgquote.Identifier(name))
 			}
-			if d.console.try(ctx, "RESUME "+pg.QuoteIdentifier(name)) {
+			if d.console.try(ctx, "RESUME "+pgquote.Identifier(name)) {
 				d.metrics.paused.Dec()
 				resumed++
 			}

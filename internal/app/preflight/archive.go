@@ -6,6 +6,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/shell"
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -20,7 +21,7 @@ func checkArchivePrograms(ctx context.Context, cfg *config.Config) error {
 	return nil
 }
 
-// CheckArchive tests the archive of the local primary; see pgctl.CheckArchive.
+// CheckArchive tests the archive of the local primary; see servercheck.Inspector.CheckArchive.
 func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ error) {
 	switch {
 	case cfg.Witness.Enabled:
@@ -30,15 +31,15 @@ func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ er
 	case cfg.Backup.RestoreCommand == "":
 		return "", cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see /usr/share/doc/pghad/docs/backup.md")
 	}
-	return pgctl.CheckArchive(ctx, localnode.LocalServer(cfg))
+	return pgctl.Inspect(localnode.LocalServer(cfg)).CheckArchive(ctx)
 }
 
-// RepairArchiveTimelines continues CheckArchive; see pgctl.RepairArchiveTimelines.
+// RepairArchiveTimelines continues CheckArchive; see servercheck.Inspector.RepairArchiveTimelines.
 func RepairArchiveTimelines(ctx context.Context, cfg *config.Config, segment string) ([]pg.Timeline, error) {
-	return pgctl.RepairArchiveTimelines(ctx, localnode.LocalServer(cfg), segment)
+	return pgctl.Inspect(localnode.LocalServer(cfg)).RepairArchiveTimelines(ctx, segment)
 }
 
-// SurveyArchive compares the archive with a WAL position; see pgctl.SurveyArchive.
-func SurveyArchive(ctx context.Context, cfg *config.Config, position pg.Position) (pgctl.ArchiveSurvey, error) {
-	return pgctl.SurveyArchive(ctx, localnode.LocalServer(cfg), position)
+// SurveyArchive compares the archive with a WAL position; see servercheck.Inspector.SurveyArchive.
+func SurveyArchive(ctx context.Context, cfg *config.Config, position pg.Position) (servercheck.ArchiveSurvey, error) {
+	return pgctl.Inspect(localnode.LocalServer(cfg)).SurveyArchive(ctx, position)
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/configkey"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	pgmajor "github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // binariesToJoin verifies, before a new node is cloned, that its PostgreSQL binaries have the
@@ -23,14 +23,14 @@ func binariesToJoin(cfg *config.Config, now stored.Cluster) (binDir string, err 
 		return "", nil
 	}
 	if !cfg.Postgres.FixedBinDir() {
-		dir, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, major)
+		dir, err := bindir.Resolve(cfg.Postgres.BinDir, major)
 		if err != nil {
 			return "", cfg.Problem(key, fmt.Sprintf("cluster %s runs PostgreSQL %d, which was not found on this host; install that version, or specify the directory of its binaries",
 				cfg.Cluster, major))
 		}
 		return dir, nil
 	}
-	version, err := pgctl.Version(cfg.Postgres.BinDir)
+	version, err := bindir.Version(cfg.Postgres.BinDir)
 	if err != nil {
 		return "", cfg.Problem(key, configkey.InKeys(err.Error()))
 	}
@@ -54,8 +54,8 @@ func BinariesInUse(cfg *config.Config, binDir string) Binaries {
 		return Binaries{cfg: cfg, major: ofData}
 	}
 	// The controller has already verified these binaries.
-	dir, _ := pgctl.ResolveBinDir(cmp.Or(binDir, cfg.Postgres.BinDir), 0)
-	version, _ := pgctl.Version(dir)
+	dir, _ := bindir.Resolve(cmp.Or(binDir, cfg.Postgres.BinDir), 0)
+	version, _ := bindir.Version(dir)
 	return Binaries{cfg: cfg, dir: dir, major: version / 10000}
 }
 

@@ -8,15 +8,15 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 func TestBinariesToJoin(t *testing.T) {
 	t.Parallel()
 	installed := testbed.NeedPostgres(t)
-	version, err := pgctl.Version(installed)
+	version, err := bindir.Version(installed)
 	require.NoError(t, err)
 	running := func(version int) stored.Cluster {
 		now := stored.Cluster{Members: []stored.Host{hostRecord("b", absent, "db2"), hostRecord("c", absent, "db3")}}

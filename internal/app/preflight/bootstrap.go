@@ -74,11 +74,12 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, 
 		return cfg.Problem(key, fmt.Sprintf("existing requires PostgreSQL data, but there is none in %s; "+
 			"set postgres.data_dir to the server's data directory; if the cluster has lost its data, set bootstrap: false and "+recoveryHint, dir))
 	case hasData && adopts && cfg.Existing.Patroni == "":
-		check := pgctl.CheckExisting
+		inspector := pgctl.Inspect(localnode.ControllerConfig(cfg, at, "", logger))
+		check := inspector.CheckExisting
 		if runs, _ := localnode.ServerRunning(cfg); runs { // Only pghad check gets here, before the downtime.
-			check = pgctl.CheckTakeOver
+			check = inspector.CheckTakeOver
 		}
-		if err := check(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
+		if err := check(cfg.Existing.ConfigFile); err != nil {
 			return cfg.Problem(key, configkey.InKeys(err.Error()))
 		}
 	case runsInitdb && lacksTLS:
@@ -86,7 +87,7 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, 
 	case runsInitdb:
 		return checkInitdb(cfg, at, logger)
 	case !hasData:
-		if err := pgctl.CheckCommitModule(context.Background(), localnode.ControllerConfig(cfg, at, "", logger)); err != nil {
+		if err := pgctl.Inspect(localnode.ControllerConfig(cfg, at, "", logger)).CheckCommitModule(context.Background()); err != nil {
 			return cfg.Problem("postgres", configkey.InKeys(err.Error()))
 		}
 	}
@@ -121,7 +122,7 @@ func bootstrapWarnings(cfg *config.Config, stored storeView, configurations stri
 	const key = "existing.config_file"
 	found, _ := filepath.Glob(configurations) // The pattern is a valid constant.
 	for _, file := range found {
-		if at, err := pgctl.DataDirOf(file); err == nil && at == dir {
+		if at, err := conf.DataDirOf(file); err == nil && at == dir {
 			return []config.Problem{cfg.Remark(key, "is not set, and "+dir+" has no postgresql.conf, so the server's settings would be lost; set it to "+file+", which belongs to that data directory")}
 		}
 	}
@@ -134,7 +135,7 @@ func adoptionWarnings(cfg *config.Config, at localnode.Address, stored storeView
 	if !willAdopt(cfg) || stored.created || cfg.Existing.Patroni != "" || localnode.HasMark(cfg, statedir.ReleaseFile) {
 		return nil
 	}
-	preview, _ := pgctl.PreviewTakeOver(localnode.ControllerConfig(cfg, at, "", nil), localnode.AdoptionConfig(cfg)) // checkBootstrap reports the error
+	preview, _ := pgctl.Inspect(localnode.ControllerConfig(cfg, at, "", nil)).PreviewTakeOver(cfg.Existing.ConfigFile) // checkBootstrap reports the error
 	for _, change := range changesForClients(preview.Files, preview.Altered, preview.After) {
 		warnings = append(warnings, cfg.Remark("bootstrap_from", change))
 	}
@@ -183,7 +184,7 @@ func checkInitdb(cfg *config.Config, at localnode.Address, logger *slog.Logger) 
 			return cfg.Problem("initdb.password_file", strings.TrimPrefix(err.Error(), "initdb.password_file: "))
 		}
 	}
-	err := pgctl.CheckInit(localnode.ControllerConfig(cfg, at, "", logger))
+	err := pgctl.Inspect(localnode.ControllerConfig(cfg, at, "", logger)).CheckInit()
 	if fault, ok := errors.AsType[*pg.FaultError](err); ok && errors.Is(err, pg.ErrParameter) {
 		return cfg.Problem("initdb", fmt.Sprintf("%v; correct the initdb section, or install the locale", fault.Err))
 	}

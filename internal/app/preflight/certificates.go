@@ -67,7 +67,7 @@ func serverCertificate(cfg *config.Config, at localnode.Address, binDir string, 
 	if cfg.Witness.Enabled {
 		return localnode.WitnessConfig(cfg, at, logger).ServerCert
 	}
-	path, err := pgctl.CertificateFile(localnode.ControllerConfig(cfg, at, binDir, logger))
+	path, err := pgctl.Inspect(localnode.ControllerConfig(cfg, at, binDir, logger)).CertificateFile()
 	if err != nil {
 		return "" // The controller validates these files before it starts the server.
 	}

@@ -34,8 +34,8 @@ func CheckChange(ctx context.Context, before, after *config.Config) error {
 // of its repair.
 func CheckTLSChange(before, after *config.Config, host string) error {
 	if !after.Witness.Enabled && !maps.Equal(before.Postgres.Parameters, after.Postgres.Parameters) {
-		err := pgctl.CheckTLS(localnode.LocalServer(after), host)
-		if errors.Is(err, pg.ErrParameter) && pgctl.CheckTLS(localnode.LocalServer(before), host) == nil {
+		err := pgctl.Inspect(localnode.LocalServer(after)).CheckTLS(host)
+		if errors.Is(err, pg.ErrParameter) && pgctl.Inspect(localnode.LocalServer(before)).CheckTLS(host) == nil {
 			return after.Problem("postgres.parameters", configkey.InKeys(err.Error()))
 		}
 	}

@@ -31,7 +31,7 @@ func privilegeWarnings(cfg *config.Config, server pgctl.Config, hasWitness bool)
 		}
 		return warnings
 	}
-	open, ignored := pgctl.CheckReplicationRules(server)
+	open, ignored := pgctl.Inspect(server).CheckReplicationRules()
 	for _, rule := range open {
 		warnings = append(warnings, cfg.Remark("postgres.hba", fmt.Sprintf("the rule %q admits the replication role without a certificate; "+
 			"remove it, or use hostssl with clientcert=verify-ca", redact.Rule(rule))))
@@ -87,7 +87,7 @@ func PasswordWarnings(ctx context.Context, cfg *config.Config) ([]string, error)
 	}
 	password, err := config.ReadSecretFile(file)
 	if err == nil {
-		err = pgctl.CheckPassword(ctx, localnode.LocalServer(cfg), role, password.Reveal())
+		err = pgctl.Inspect(localnode.LocalServer(cfg)).CheckPassword(ctx, role, password.Reveal())
 	}
 	if !errors.Is(err, pg.ErrPassword) {
 		return nil, err

@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/inspect"
+	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -164,12 +165,12 @@ func (in *inspection) reachableAddress(ctx context.Context) ([]config.Problem, e
 
 // server checks the binaries and the settings of PostgreSQL, or the settings and the directory of
 // a witness.
-func (in *inspection) server(context.Context) ([]config.Problem, error) {
+func (in *inspection) server(ctx context.Context) ([]config.Problem, error) {
 	if in.cfg.Witness.Enabled {
-		return nil, in.problem("witness", pgctl.CheckWitness(localnode.WitnessConfig(in.cfg, in.at, in.logger)))
+		return nil, in.problem("witness", pgctl.CheckWitness(ctx, localnode.WitnessConfig(in.cfg, in.at, in.logger), pg.Upstream{}))
 	}
 	if in.occasion == forHealth {
-		return nil, in.problem("postgres", pgctl.CheckStart(in.controllerConfig()))
+		return nil, in.problem("postgres", pgctl.Inspect(in.controllerConfig()).CheckStart())
 	}
 	return nil, in.problem("postgres", pgctl.Check(in.controllerConfig()))
 }
@@ -178,7 +179,7 @@ func (in *inspection) serverTLS(context.Context) ([]config.Problem, error) {
 	if in.cfg.Witness.Enabled { // A witness checks its files when it is opened.
 		return nil, nil
 	}
-	return nil, in.problem("postgres.replication.sslmode", pgctl.CheckTLS(in.controllerConfig(), in.at.Host))
+	return nil, in.problem("postgres.replication.sslmode", pgctl.Inspect(in.controllerConfig()).CheckTLS(in.at.Host))
 }
 
 // problem attributes an error of package pgctl, which may be nil, to a key.

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -84,10 +85,10 @@ func checkService(cfg *config.Config, configurations string) error {
 	}
 	found, _ := filepath.Glob(configurations) // The pattern is a valid constant.
 	for _, file := range found {
-		if at, err := pgctl.DataDirOf(file); err != nil || at != cfg.Postgres.DataDir {
+		if at, err := conf.DataDirOf(file); err != nil || at != cfg.Postgres.DataDir {
 			continue
 		}
-		if err := pgctl.CheckServiceFile(file, cfg.Postgres.DataDir); err != nil {
+		if err := conf.CheckServiceFile(file, cfg.Postgres.DataDir); err != nil {
 			return cfg.Problem(start, err.Error())
 		}
 	}
@@ -106,7 +107,7 @@ func protectionWarnings(ctx context.Context, cfg *config.Config, store dcs.Store
 	remedy := "run sudo pghad restart --pending"
 	if !cfg.Postgres.ProtectCommits {
 		remedy = "run sudo pghad edit-config --set postgres.protect_commits=true, and then sudo pghad restart --pending"
-	} else if err := pgctl.CheckCommitModule(ctx, localnode.LocalServer(cfg)); err != nil {
+	} else if err := pgctl.Inspect(localnode.LocalServer(cfg)).CheckCommitModule(ctx); err != nil {
 		remedy = err.Error()
 	} else if own.Server == 0 {
 		return nil

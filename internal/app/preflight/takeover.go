@@ -33,7 +33,7 @@ func checkTakeOver(ctx context.Context, cfg *config.Config, at localnode.Address
 	if stored.err != nil {
 		return false, cfg.Problem(key, "cannot take over the server while the store is unavailable: "+stored.err.Error())
 	}
-	if err := pgctl.CheckTakeOver(localnode.ControllerConfig(cfg, at, "", logger), localnode.AdoptionConfig(cfg)); err != nil {
+	if err := pgctl.Inspect(localnode.ControllerConfig(cfg, at, "", logger)).CheckTakeOver(cfg.Existing.ConfigFile); err != nil {
 		return false, cfg.Problem(key, configkey.InKeys(err.Error()))
 	}
 	view, err := migrate.Inspect(ctx, file)

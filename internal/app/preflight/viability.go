@@ -42,9 +42,9 @@ func checkViability(ctx context.Context, cfg *config.Config, at localnode.Addres
 		return warnings, err
 	}
 	if cfg.Witness.Enabled {
-		err = pgctl.CheckWitnessUpstream(ctx, localnode.WitnessConfig(cfg, at, logger), stored.primary)
+		err = pgctl.CheckWitness(ctx, localnode.WitnessConfig(cfg, at, logger), stored.primary)
 	} else {
-		err = pgctl.CheckUpstream(ctx, localnode.ControllerConfig(cfg, at, stored.binDir, logger), stored.primary)
+		err = pgctl.Inspect(localnode.ControllerConfig(cfg, at, stored.binDir, logger)).CheckUpstream(ctx, stored.primary)
 	}
 	// Ignore the error if the node is running, because pghad list and pghad why report its
 	// problems. A wrong password is the exception: a running node keeps using the previous

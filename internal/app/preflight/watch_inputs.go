@@ -11,8 +11,9 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/shell"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/major"
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // startInputs describes everything that the expensive startup checks depend on, without reading a
@@ -30,7 +31,7 @@ func (s *startInputs) describe(cfg *config.Config) string {
 	// The search starts processes. If it fails, the previous directory is where the binaries will
 	// probably return.
 	if version, err := major.Version(cfg.Postgres.DataDir); err == nil && !cfg.Witness.Enabled {
-		if dir, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, version); err == nil {
+		if dir, err := bindir.Resolve(cfg.Postgres.BinDir, version); err == nil {
 			s.binDir = dir
 		}
 	}
@@ -72,7 +73,7 @@ func keyFiles(cfg *config.Config) []string {
 // where the system finds them. The time of a directory changes when a file is added or removed.
 func programFiles(cfg *config.Config) []string {
 	const systemLibraries = "/etc/ld.so.cache"
-	files := []string{systemLibraries, cfg.Guard.Program, pgctl.FindGuard()}
+	files := []string{systemLibraries, cfg.Guard.Program, process.FindGuard()}
 	named := shell.Programs(cfg.Postgres.Archive.Command)
 	if len(named) > 0 {
 		files = append(files, filepath.SplitList(os.Getenv("PATH"))...)

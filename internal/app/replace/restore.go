@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/postgres/major"
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 )
 
 // RestoreRequest holds the options of a point-in-time recovery.
@@ -22,14 +22,14 @@ type RestoreRequest struct {
 	Replacing
 	// Backup specifies the recovery target. The backup and restore commands come from the
 	// configuration.
-	Backup pgctl.Backup
+	Backup pitr.Backup
 	// WithoutArchive ignores the restore command, so that recovery uses only the WAL in the backup and
 	// on this node.
 	WithoutArchive bool
 }
 
 // backupFrom completes the recovery target with the configured commands.
-func (r RestoreRequest) backupFrom(cfg *config.Config) (pgctl.Backup, error) {
+func (r RestoreRequest) backupFrom(cfg *config.Config) (pitr.Backup, error) {
 	backup := r.Backup
 	if len(cfg.Backup.Command) == 0 {
 		return backup, cfg.Problem("backup.command", "is missing; set it to the program and arguments that restore a base backup into {dir}")
@@ -58,7 +58,7 @@ func (r Replacing) warnAboutSlots(cfg *config.Config) {
 	}
 }
 
-func describeTarget(backup pgctl.Backup) string {
+func describeTarget(backup pitr.Backup) string {
 	return cmp.Or(strings.TrimSpace(backup.Target+" "+backup.Value), "the end of the archive")
 }
 
@@ -122,13 +122,13 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 }
 
 // isInterruptedRecovery reports whether the work is an unfinished offline recovery of the backup.
-func isInterruptedRecovery(work journal.Work, backup pgctl.Backup) bool {
+func isInterruptedRecovery(work journal.Work, backup pitr.Backup) bool {
 	// An online restore has finished its recovery, in the directory Made, before it is journaled.
 	isOfflineRestore := work.Backup != nil && work.Made == ""
 	return isOfflineRestore && work.Phase != journal.Ready && sameRecovery(*work.Backup, backup)
 }
 
-func sameRecovery(a, b pgctl.Backup) bool {
+func sameRecovery(a, b pitr.Backup) bool {
 	return slices.Equal(a.Command, b.Command) &&
 		a.Target == b.Target &&
 		a.Value == b.Value &&

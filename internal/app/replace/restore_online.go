@@ -24,6 +24,7 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -39,9 +40,9 @@ type RestoreOrder struct {
 
 // stagedRestore describes a recovered backup that the operator has confirmed.
 type stagedRestore struct {
-	Nonce  string       `json:"nonce"`
-	Backup pgctl.Backup `json:"backup"`
-	By     string       `json:"by"`
+	Nonce  string      `json:"nonce"`
+	Backup pitr.Backup `json:"backup"`
+	By     string      `json:"by"`
 	// SingleCopy is Replacing.AllowSingleCopy.
 	SingleCopy bool `json:"single_copy,omitempty"`
 	// Generation and Timeline describe the cluster's data when the recovery started.
@@ -77,7 +78,7 @@ func RestoresOnline(cfg *config.Config) bool {
 }
 
 // notRestorableOnline returns the reason why a restore needs a stopped cluster, or "".
-func notRestorableOnline(cfg *config.Config, backup pgctl.Backup) string {
+func notRestorableOnline(cfg *config.Config, backup pitr.Backup) string {
 	switch {
 	case backup.Target == "":
 		return "the archive of a running cluster has no end"
@@ -180,7 +181,7 @@ func (r stagedRestore) monitor(ctx context.Context, cfg *config.Config, store dc
 }
 
 // recover recovers the backup, and prompts while the result is open for inspection.
-func (s *staging) recover(ctx context.Context, backup pgctl.Backup, operator Replacing) (err error) {
+func (s *staging) recover(ctx context.Context, backup pitr.Backup, operator Replacing) (err error) {
 	// pgBackRest rejects a request from a server outside the data directory that it was configured with.
 	if backup.RestoreCommand != "" {
 		backup.RestoreCommand = "export PGBACKREST_PG1_PATH=\"$(pwd)\"\n" + backup.RestoreCommand

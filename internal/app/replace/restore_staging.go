@@ -12,8 +12,10 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace/journal"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -45,8 +47,8 @@ func lockStaging(cfg *config.Config, host Host, logger *slog.Logger) (_ *staging
 	if s.walDir, err = s.node.NewWALDir(); err != nil {
 		return nil, err
 	}
-	version, _ := major.Version(cfg.Postgres.DataDir)              // 0 while the node is being cloned
-	binDir, _ := pgctl.ResolveBinDir(cfg.Postgres.BinDir, version) // the controller reports missing binaries
+	version, _ := major.Version(cfg.Postgres.DataDir)         // 0 while the node is being cloned
+	binDir, _ := bindir.Resolve(cfg.Postgres.BinDir, version) // the controller reports missing binaries
 	s.server = host.Controller(cfg, binDir, logger)
 	s.server.DataDir = made + ".restore"
 	s.server.StateDir = stagingStateDir(cfg)
@@ -75,7 +77,7 @@ func (s *staging) discard() error {
 			_ = controller.Close() // it was not used
 		}
 	}
-	if pid, err := pgctl.Running(dir); err != nil || pid != 0 {
+	if pid, err := process.Running(dir); err != nil || pid != 0 {
 		return errors.Join(fmt.Errorf("could not delete %s: stop the server that is running in it", dir), err)
 	}
 	if err := s.deleteTablespaces(); err != nil {

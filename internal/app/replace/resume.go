@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/operation"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -116,7 +117,7 @@ func controllerOpener(cfg *config.Config, host Host, logger *slog.Logger) func(m
 	return func(major int) (*pgctl.Controller, error) {
 		binDir := ""
 		if major != 0 {
-			binDir, _ = pgctl.ResolveBinDir(cfg.Postgres.BinDir, major) // the controller reports missing binaries
+			binDir, _ = bindir.Resolve(cfg.Postgres.BinDir, major) // the controller reports missing binaries
 		}
 		return pgctl.New(host.Controller(cfg, binDir, logger))
 	}

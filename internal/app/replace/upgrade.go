@@ -22,7 +22,9 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/configkey"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -195,7 +197,7 @@ func notUpgradable(cfg *config.Config, now stored.Cluster, check bool) string {
 // chooseVersions finds the old and the new binaries, and checks that the agent will find the new ones.
 func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 	const key = "postgres.bin_dir"
-	pid, err := pgctl.Running(cfg.Postgres.DataDir)
+	pid, err := process.Running(cfg.Postgres.DataDir)
 	if err != nil {
 		return v, cfg.Problem("postgres.data_dir", err.Error())
 	}
@@ -207,14 +209,14 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 		return v, fmt.Errorf("could not find the binaries of the running server: %w", err)
 	}
 	v.oldBin = filepath.Dir(binary)
-	old, err := pgctl.Version(v.oldBin)
+	old, err := bindir.Version(v.oldBin)
 	if err != nil {
 		return v, err
 	}
-	if v.newBin, err = pgctl.ResolveBinDir(cmp.Or(wanted, cfg.Postgres.BinDir), 0); err != nil {
+	if v.newBin, err = bindir.Resolve(cmp.Or(wanted, cfg.Postgres.BinDir), 0); err != nil {
 		return v, err
 	}
-	if v.new, err = pgctl.Version(v.newBin); err != nil {
+	if v.new, err = bindir.Version(v.newBin); err != nil {
 		return v, err
 	}
 	v.from = old / 10000
@@ -225,11 +227,11 @@ func chooseVersions(cfg *config.Config, wanted string) (v versions, err error) {
 	if v.to <= v.from {
 		return v, refused("upgrade", fmt.Sprintf("PostgreSQL %d is running, and %s has version %d; install a newer version, or specify its binaries with --bin-dir", v.from, v.newBin, v.to))
 	}
-	after, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, v.to)
+	after, err := bindir.Resolve(cfg.Postgres.BinDir, v.to)
 	if err != nil {
 		return v, cfg.Problem(key, fmt.Sprintf("pghad would not find PostgreSQL %d after the upgrade; set it to %s", v.to, v.newBin))
 	}
-	if found, err := pgctl.Version(after); err != nil || found/10000 != v.to {
+	if found, err := bindir.Version(after); err != nil || found/10000 != v.to {
 		return v, cfg.Problem(key, fmt.Sprintf("%s is not PostgreSQL %d; set it to %s on every node (the change takes effect when pghad restarts)", after, v.to, v.newBin))
 	}
 	return v, nil

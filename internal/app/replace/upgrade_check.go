@@ -55,7 +55,7 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 
 // moduleWarning returns a warning if a server of the new version would not protect canceled commits.
 func moduleWarning(ctx context.Context, upgraded pgctl.Config) string {
-	if err := pgctl.CheckCommitModule(ctx, upgraded); err != nil {
+	if err := pgctl.Inspect(upgraded).CheckCommitModule(ctx); err != nil {
 		return "on " + upgraded.Name + ", canceled commits will not be protected after the upgrade: " + err.Error()
 	}
 	return ""

@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/httpcommand"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -109,7 +110,7 @@ func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *journa
 	case cfg.Postgres.FixedBinDir(): // The node must be able to run either version without an operator.
 		return errors.New("postgres.bin_dir names one version; write {major} in place of the version, and restart pghad")
 	}
-	binDir, err := pgctl.ResolveBinDir(cfg.Postgres.BinDir, to)
+	binDir, err := bindir.Resolve(cfg.Postgres.BinDir, to)
 	if err != nil {
 		return fmt.Errorf("PostgreSQL %d is not installed: %w", to, err)
 	}
@@ -124,7 +125,7 @@ func (o *Run) checkVersion(ctx context.Context, cfg *config.Config, node *journa
 	server := majorConfig(cfg)
 	server.NewBin = binDir
 	server.NewDir, err = node.NewDir()
-	version, errVersion := pgctl.Version(binDir)
+	version, errVersion := bindir.Version(binDir)
 	if err := cmp.Or(err, errVersion, pgctl.Check(trial)); err != nil {
 		return err
 	}
@@ -237,7 +238,7 @@ func (o *Run) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrde
 		return refused("upgrade", "no synchronous replica can reuse its files, so commits would have a single copy until one has been cloned; "+
 			"add --allow-single-copy to accept that (reuse needs two replicas or a file system with reflinks)")
 	}
-	binDir, err := pgctl.ResolveBinDir(u.cfg.Postgres.BinDir, order.To)
+	binDir, err := bindir.Resolve(u.cfg.Postgres.BinDir, order.To)
 	if err != nil {
 		return err
 	}

@@ -7,9 +7,9 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // statisticsFile returns the path of a file that holds the nonce of an online upgrade until its
@@ -38,7 +38,7 @@ func (o *Run) CollectStatistics(ctx context.Context, cfg *config.Config) {
 	if g := status.Records.Generation.Value; g.Nonce == string(nonce) {
 		o.Logger.InfoContext(ctx, "collecting planner statistics after the upgrade")
 		server := majorConfig(cfg)
-		if server.NewBin, err = pgctl.ResolveBinDir(cfg.Postgres.BinDir, g.Major); err == nil {
+		if server.NewBin, err = bindir.Resolve(cfg.Postgres.BinDir, g.Major); err == nil {
 			err = major.Analyze(ctx, server)
 		}
 		switch {

@@ -21,8 +21,8 @@ import (
 	"github.com/pghad/pghad/internal/app/shell"
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/procfs"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // Needs describes what a host must provide to replace the primary. It contains no secrets. Its JSON
@@ -64,7 +64,7 @@ func (n Needs) Converting() bool { return n.Port != 0 }
 
 // binDir returns the directory of PostgreSQL's binaries on this host, or "" if they are missing.
 func (n Needs) binDir() string {
-	dir, _ := pgctl.ResolveBinDir(n.BinDir, n.Major)
+	dir, _ := bindir.Resolve(n.BinDir, n.Major)
 	return dir
 }
 
@@ -231,7 +231,7 @@ func checkSoftware(ctx context.Context, n Needs, found *problems) {
 		}
 	}
 	bin := n.binDir()
-	if version, err := pgctl.Version(bin); err != nil || version/10000 != n.Major {
+	if version, err := bindir.Version(bin); err != nil || version/10000 != n.Major {
 		found.addf("PostgreSQL %d is missing; install it in the same directory as on the first host", n.Major)
 		return // Most of the files are relative to the binaries.
 	}

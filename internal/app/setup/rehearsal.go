@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
@@ -148,7 +149,7 @@ func tryStart(n Needs) error {
 	}
 	defer os.RemoveAll(scratch) //nolint:errcheck // it is empty
 	dataDir := filepath.Join(scratch, "data")
-	if running, _ := pgctl.Running(n.DataDir); running != 0 && !hasNoTables(n.DataDir) {
+	if running, _ := process.Running(n.DataDir); running != 0 && !hasNoTables(n.DataDir) {
 		dataDir = n.DataDir
 	}
 	return pgctl.Check(pgctl.Config{

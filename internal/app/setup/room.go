@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // MakeRoom prepares the directories for a replica of a converted server, after CheckNeeds and Occupy. The
@@ -51,7 +51,7 @@ func UnusedSuffix(suffix string, paths ...string) string {
 
 // renameStoppedData renames a data directory, unless a server may be running in it.
 func (p Place) renameStoppedData(ctx context.Context, from, to string) error {
-	if pid, err := pgctl.Running(from); err != nil || pid != 0 {
+	if pid, err := process.Running(from); err != nil || pid != 0 {
 		return fmt.Errorf("the server in %s %w; stop it", from, ErrRunning)
 	}
 	err := Rename(from, to)

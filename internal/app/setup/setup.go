@@ -18,9 +18,9 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/procfs"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // These are the files in a node's directory that the code refers to by name.
@@ -122,7 +122,7 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 		return self, nil, err
 	}
 	own := Bundle{Cluster: cluster, Node: self.Name, Files: files, Sized: true, Settings: []config.Setting{
-		{Key: "initdb.database", Value: database}, {Key: "initdb.locale", Value: cmp.Or(opts.Locale, pgctl.DefaultLocale)},
+		{Key: "initdb.database", Value: database}, {Key: "initdb.locale", Value: cmp.Or(opts.Locale, conf.DefaultLocale)},
 	}}
 	if existing := opts.Existing; existing != nil {
 		own.existing = *existing

@@ -14,7 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/datadir"
-	"github.com/pghad/pghad/pg/pgctl"
+	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // A service that would start a node's data directory could start a second primary. It cannot simply be
@@ -127,7 +127,7 @@ func (p Place) StartService(ctx context.Context, s Service, dataDir string) erro
 	}
 	failed.add(p.Systemctl(ctx, "daemon-reload"))
 
-	postmaster, _ := pgctl.Running(dataDir) // A second server would refuse to start.
+	postmaster, _ := process.Running(dataDir) // A second server would refuse to start.
 	if postmaster == 0 && p.Property(ctx, s.Unit, "ActiveState") == "active" {
 		// The unit is still active as a stand-in. A plain restart would first wait for its dependents to
 		// stop, while the database is down.

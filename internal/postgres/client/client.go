@@ -16,7 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgconn/ctxwatch"
 
-	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/internal/pgquote"
 )
 
 // Session is a controller connection to a server. If a context is done during a query, Session
@@ -123,11 +123,11 @@ var baseConfig = sync.OnceValues(func() (*pgconn.Config, error) {
 func (to Address) config() (*pgconn.Config, error) {
 	if to.TLS.Mode != "" && to.TLS.Mode != "disable" {
 		conninfo := []string{
-			"host=" + pg.QuoteConninfo(to.Host),
+			"host=" + pgquote.Conninfo(to.Host),
 			"port=" + strconv.Itoa(to.Port),
-			"user=" + pg.QuoteConninfo(to.User),
-			"password=" + pg.QuoteConninfo(to.Password),
-			"dbname=" + pg.QuoteConninfo(to.Database),
+			"user=" + pgquote.Conninfo(to.User),
+			"password=" + pgquote.Conninfo(to.Password),
+			"dbname=" + pgquote.Conninfo(to.Database),
 			to.TLS.String(),
 		}
 		return pgconn.ParseConfig(strings.Join(conninfo, " "))

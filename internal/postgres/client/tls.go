@@ -3,7 +3,7 @@ package client
 import (
 	"strings"
 
-	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/internal/pgquote"
 )
 
 // TLS holds the libpq TLS options for a connection to another server.
@@ -18,7 +18,7 @@ func (t TLS) String() string {
 	items := []string{"sslmode=" + t.Mode}
 	for _, item := range []struct{ keyword, value string }{{"sslrootcert", t.RootCert}, {"sslcert", t.Cert}, {"sslkey", t.Key}} {
 		if item.value != "" {
-			items = append(items, item.keyword+"="+pg.QuoteConninfo(item.value))
+			items = append(items, item.keyword+"="+pgquote.Conninfo(item.value))
 		}
 	}
 	return strings.Join(items, " ")

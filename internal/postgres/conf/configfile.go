@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/osuser"
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -238,10 +239,10 @@ func (c *Files) Conninfo(up pg.Upstream) string {
 		return ""
 	}
 	text := fmt.Sprintf("host=%s port=%d user=%s application_name=%s passfile=%s %s connect_timeout=%d keepalives_idle=5 keepalives_interval=2 keepalives_count=3",
-		pg.QuoteConninfo(up.Host), up.Port, pg.QuoteConninfo(c.ReplicationUser), pg.QuoteConninfo(up.Name),
-		pg.QuoteConninfo(c.Passfile), c.TLS, max(2, int(c.ConnectTimeout.Seconds())))
+		pgquote.Conninfo(up.Host), up.Port, pgquote.Conninfo(c.ReplicationUser), pgquote.Conninfo(up.Name),
+		pgquote.Conninfo(c.Passfile), c.TLS, max(2, int(c.ConnectTimeout.Seconds())))
 	if c.Version >= SyncedSlotsVersion { // sync_replication_slots needs a database to query the primary's slots
-		text += " dbname=" + pg.QuoteConninfo(c.Database)
+		text += " dbname=" + pgquote.Conninfo(c.Database)
 	}
 	return text
 }
@@ -249,21 +250,21 @@ func (c *Files) Conninfo(up pg.Upstream) string {
 // hba returns the content of pg_hba.conf. When client access is closed, the user's rules are
 // omitted, and PostgreSQL rejects connections that match no rule.
 func (c *Files) hba(gateOpen bool) string {
-	superuser := pg.QuoteIdentifier(c.Superuser)
-	replication := pg.QuoteIdentifier(c.ReplicationUser)
+	superuser := pgquote.Identifier(c.Superuser)
+	replication := pgquote.Identifier(c.ReplicationUser)
 	var b strings.Builder
 	b.WriteString(GeneratedBy + " and rewritten on every change.\n\n# The controller.\n")
 	fmt.Fprintf(&b, "local all %s peer map=%s\n", superuser, identMap)
 	if c.MonitorUser != "" {
-		fmt.Fprintf(&b, "local all %s peer map=%s\n", pg.QuoteIdentifier(c.MonitorUser), identMap)
+		fmt.Fprintf(&b, "local all %s peer map=%s\n", pgquote.Identifier(c.MonitorUser), identMap)
 	}
 	b.WriteString("\n# Other servers in the cluster: streaming replication, base backups and pg_rewind.\n")
 	for _, peer := range c.peerRules() {
 		fmt.Fprintf(&b, "%s replication %s %s %s\n", peer.kind, replication, peer.address, peer.method)
-		fmt.Fprintf(&b, "%s %s %s %s %s\n", peer.kind, pg.QuoteIdentifier(c.Database), replication, peer.address, peer.method)
+		fmt.Fprintf(&b, "%s %s %s %s %s\n", peer.kind, pgquote.Identifier(c.Database), replication, peer.address, peer.method)
 	}
 	if c.WitnessUser != "" {
-		witness := pg.QuoteIdentifier(c.WitnessUser)
+		witness := pgquote.Identifier(c.WitnessUser)
 		fmt.Fprintf(&b, "\n# Witnesses: only physical replication.\nhostssl replication %s all cert\nhost all,replication %[1]s all reject\n", witness)
 		fmt.Fprintf(&b, "local all,replication %s reject\n", witness)
 	}
@@ -274,7 +275,7 @@ func (c *Files) hba(gateOpen bool) string {
 	b.WriteString("\n# Clients.\n")
 	// In Database, the replication role can read every file of the server. That must take no less than a
 	// base backup does.
-	database := pg.QuoteIdentifier(c.Database)
+	database := pgquote.Identifier(c.Database)
 	closeOnSocket := ""
 	if c.LimitReplication {
 		fmt.Fprintf(&b, "host %s %s all reject\n", database, replication)
@@ -320,9 +321,9 @@ func (c *Files) ident() (string, error) {
 	var b strings.Builder
 	b.WriteString(GeneratedBy + " and rewritten on every change.\n\n")
 	for _, name := range slices.Compact(users) {
-		fmt.Fprintf(&b, "%s %s %s\n", identMap, pg.QuoteIdentifier(name), pg.QuoteIdentifier(c.Superuser))
+		fmt.Fprintf(&b, "%s %s %s\n", identMap, pgquote.Identifier(name), pgquote.Identifier(c.Superuser))
 		if c.MonitorUser != "" {
-			fmt.Fprintf(&b, "%s %s %s\n", identMap, pg.QuoteIdentifier(name), pg.QuoteIdentifier(c.MonitorUser))
+			fmt.Fprintf(&b, "%s %s %s\n", identMap, pgquote.Identifier(name), pgquote.Identifier(c.MonitorUser))
 		}
 	}
 	for _, line := range c.Ident {

@@ -145,7 +145,7 @@ func (cfg *Config) endsLocalExceptions(line string) bool {
 	return !rule[2].Contains(cfg.ReplicationUser) && rule[2].MayCover(cfg.ReplicationUser)
 }
 
-// ReplicationRules implements pgctl.CheckReplicationRules.
+// ReplicationRules implements servercheck.Inspector.CheckReplicationRules.
 func (c *Files) ReplicationRules() (open, ignored []string) {
 	ended := false
 	for _, line := range c.HBA {

@@ -204,3 +204,7 @@ func Libraries(parameters map[string]string) string {
 	}
 	return strings.Join(all, ", ")
 }
+
+// DefaultLocale is the locale of a new cluster. It handles case in all scripts, and sorts by code
+// point instead of by a language's rules, which change with the operating system.
+const DefaultLocale = "C.UTF-8"

@@ -13,7 +13,7 @@ var roleParameters = []string{
 	"max_standby_streaming_delay", "max_standby_archive_delay", "wal_retrieve_retry_interval", "wal_receiver_status_interval",
 }
 
-// Standalone implements pgctl.Standalone.
+// Standalone implements servercheck.Inspector.Standalone.
 func (c *Files) Standalone(overrides map[string]string) (map[string]string, error) {
 	user, err := ReadExpanded(c.dataPath(MainFile))
 	if err != nil {

@@ -1,7 +1,7 @@
 package host
 
 // Effects holds hooks that are called immediately before and after each side effect on the host;
-// see pgctl.Effects.
+// see host.Effects.
 type Effects struct {
 	Before func(name string)
 	After  func(name string)

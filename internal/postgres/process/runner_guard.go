@@ -48,7 +48,6 @@ type Guard struct {
 	Program         string
 	Watchdog        string
 	WatchdogTimeout time.Duration
-	WatchdogMargin  time.Duration
 }
 
 // guardRunner runs the server under a guard.
@@ -226,9 +225,6 @@ func (r *guardRunner) arguments() []string {
 	arguments = append(arguments, "--watchdog", g.Watchdog)
 	if g.WatchdogTimeout > 0 {
 		arguments = append(arguments, "--watchdog-timeout", g.WatchdogTimeout.String())
-	}
-	if g.WatchdogMargin > 0 {
-		arguments = append(arguments, "--watchdog-margin", g.WatchdogMargin.String())
 	}
 	return arguments
 }
@@ -613,4 +609,20 @@ func openChild(pid, parent int) (*Handle, error) {
 		return nil, os.ErrProcessDone
 	}
 	return h, nil
+}
+
+// FindGuard returns the path of pghad-guard, or "" if it is not found. It searches the directory of
+// this executable and then PATH.
+func FindGuard() string {
+	if self, err := os.Executable(); err == nil {
+		beside := filepath.Join(filepath.Dir(self), GuardName)
+		if _, err := os.Stat(beside); err == nil {
+			return beside
+		}
+	}
+	path, err := exec.LookPath(GuardName)
+	if err != nil {
+		return ""
+	}
+	return path
 }

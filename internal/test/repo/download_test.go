@@ -125,9 +125,9 @@ import (
 )
 
 func main() {
-	fmt.Println(pgctl.CheckInit(pgctl.Config{
+	fmt.Println(pgctl.Inspect(pgctl.Config{
 		BinDir: os.Args[1], DataDir: os.Args[2] + "/data", StateDir: os.Args[2] + "/state", ReplicationPassword: "x",
-	}))
+	}).CheckInit())
 }
 `
 

@@ -8,10 +8,10 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/major"
 	"github.com/pghad/pghad/internal/stored"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // endFile holds the counters that NoteEnd saves.
@@ -83,9 +83,9 @@ func counters(ctx context.Context, cfg *config.Config) (major.Counters, error) {
 	if err != nil {
 		return major.Counters{}, err
 	}
-	binDir, _ := pgctl.ResolveBinDir(p.BinDir, version) // checked below
-	if found, err := pgctl.Version(binDir); binDir == "" || err != nil || found/10000 != version {
-		if binDir, err = pgctl.FindBinDirOf(version); err != nil {
+	binDir, _ := bindir.Resolve(p.BinDir, version) // checked below
+	if found, err := bindir.Version(binDir); binDir == "" || err != nil || found/10000 != version {
+		if binDir, err = bindir.Find(version); err != nil {
 			return major.Counters{}, err
 		}
 	}

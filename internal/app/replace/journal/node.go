@@ -205,13 +205,13 @@ func (n *Node) stop(ctx context.Context, dir string) error {
 	progress := func() uint64 { return checkpointerWork(dir) }
 	ctx, cancel := timectx.WhileAdvancing(ctx, clock.New(), stopTimeout, "the shutdown", progress)
 	defer cancel()
-	find := func() (int, error) { return pgctl.Running(dir) }
+	find := func() (int, error) { return process.Running(dir) }
 	return process.StopServer(ctx, n.logger, syscall.SIGINT, find)
 }
 
 // checkpointerWork returns a value that changes while a server's checkpoint advances.
 func checkpointerWork(dataDir string) (work uint64) {
-	postmaster, _ := pgctl.Running(dataDir) // StopServer reports an error.
+	postmaster, _ := process.Running(dataDir) // StopServer reports an error.
 	for _, p := range procfs.All() {
 		if p.Parent != postmaster {
 			continue

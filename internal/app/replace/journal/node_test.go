@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -219,7 +220,7 @@ func TestInterruptedCopyIsDiscarded(t *testing.T) {
 		require.NoError(t, os.Mkdir(filepath.Join(m.data, "pg_tblspc"), 0o700))
 		require.NoError(t, os.Symlink(space, filepath.Join(m.data, "pg_tblspc", "16384")))
 		n := m.open()
-		work := journal.Work{Phase: journal.Placing, Backup: &pgctl.Backup{}, Replacement: operation.Replacement{Cause: record.GenerationRestored}}
+		work := journal.Work{Phase: journal.Placing, Backup: &pitr.Backup{}, Replacement: operation.Replacement{Cause: record.GenerationRestored}}
 		require.NoError(t, n.StartWithoutStore(work))
 		_, err := n.Proceed(t.Context(), work)
 		require.Error(t, err)
@@ -314,7 +315,7 @@ func TestRetireResumes(t *testing.T) {
 // any files of the new data in addition to the data directory.
 func (m member) restored(n *journal.Node, last stored.Term, more func()) journal.Work {
 	m.t.Helper()
-	work := journal.Work{Phase: journal.Placing, Backup: &pgctl.Backup{}, Replacement: operation.Replacement{
+	work := journal.Work{Phase: journal.Placing, Backup: &pitr.Backup{}, Replacement: operation.Replacement{
 		Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: m.cfg.Node, Incarnation: "new"}, LastTerm: last,
 	}}
 	require.NoError(m.t, n.StartWithoutStore(work))

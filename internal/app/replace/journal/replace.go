@@ -15,14 +15,16 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/durable"
 	"github.com/pghad/pghad/internal/operation"
+	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/postgres/pitr"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // Work describes a replacement that is in progress on this node.
@@ -44,7 +46,7 @@ type Work struct {
 	// NeedsReuse is true if the replicas must reuse their files, because clients are waiting for one.
 	NeedsReuse bool `json:"needs_reuse,omitempty"`
 	// Backup is the source of a restore.
-	Backup *pgctl.Backup `json:"backup,omitempty"`
+	Backup *pitr.Backup `json:"backup,omitempty"`
 	// Here is true if an operator has already put the new data in the data directory.
 	Here bool `json:"here,omitempty"`
 	// Empty is true if the node had no data to retire.
@@ -312,7 +314,7 @@ func (n *Node) stopInterruptedRestore(w Work) {
 
 // startedByUpgrade reports whether the server in a data directory runs in binary upgrade mode.
 func startedByUpgrade(dir string) bool {
-	pid, err := pgctl.Running(dir)
+	pid, err := process.Running(dir)
 	return err == nil && pid != 0 && slices.Contains(procfs.Arguments(pid), "-b")
 }
 
@@ -390,7 +392,7 @@ func (n *Node) restoreAgain(ctx context.Context, w Work) error {
 
 // canRun reports whether a controller would use the binaries of a major version if asked to.
 func (n *Node) canRun(version int) bool {
-	_, err := pgctl.ResolveBinDir(n.cfg.Postgres.BinDir, version)
+	_, err := bindir.Resolve(n.cfg.Postgres.BinDir, version)
 	return version != 0 && err == nil && !n.cfg.Postgres.FixedBinDir()
 }
 
@@ -455,7 +457,7 @@ func (n *Node) place(ctx context.Context, w Work) error {
 	}
 	defer controller.Close() //nolint:errcheck // no server is running
 	if w.Backup == nil || w.Made != "" {
-		return controller.Adopt(ctx, pgctl.Existing{})
+		return controller.Adopt(ctx, "")
 	}
 	if _, err := n.keeper.Inspect(); err == nil {
 		return n.keeper.Configure()

@@ -12,9 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // TestEmbeddedAgent runs examples/policy as the agent of a cluster created by `pghad init`, without
@@ -40,7 +40,7 @@ func TestEmbeddedAgent(t *testing.T) {
 	require.NoError(t, os.WriteFile(freeze, nil, 0o600))
 	require.Error(t, c.Signal(syscall.SIGKILL, "n1"))
 	c.until("the guard to stop the old primary", func() error {
-		pid, err := pgctl.Running(c.Data("n1"))
+		pid, err := process.Running(c.Data("n1"))
 		if err == nil && pid != 0 {
 			err = fmt.Errorf("process %d is still running", pid)
 		}
@@ -60,7 +60,7 @@ func TestEmbeddedAgent(t *testing.T) {
 	c.await("SELECT count(*) FROM t", "2")
 	c.sql("INSERT INTO t VALUES (3)")
 	require.NotEqual(t, before, c.sql(address))
-	pid, err := pgctl.Running(c.Data("n1"))
+	pid, err := process.Running(c.Data("n1"))
 	require.NoError(t, err)
 	require.Zero(t, pid, "the old primary must not be running")
 

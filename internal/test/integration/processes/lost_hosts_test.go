@@ -15,8 +15,8 @@ import (
 
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/test/prove"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 func startHosts(t *testing.T, subnet string) site {
@@ -49,7 +49,7 @@ func (s site) awaitStopped(names ...string) {
 	s.t.Helper()
 	for _, host := range names {
 		s.until("PostgreSQL to stop on "+host, func() error {
-			pid, err := pgctl.Running(s.Data(host))
+			pid, err := process.Running(s.Data(host))
 			if pid != 0 {
 				return fmt.Errorf("process %d is running", pid)
 			}

@@ -21,9 +21,9 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // TestSettings tries unusual values for every parameter of the installed PostgreSQL, from each
@@ -46,7 +46,7 @@ func TestSettings(t *testing.T) {
 				chosen := choose(slices.DeleteFunc(slices.Clone(list), func(p parameter) bool { return !from.takes(p) }), round)
 				if from.checked {
 					maps.DeleteFunc(chosen, func(name, value string) bool {
-						return pgctl.CheckSettings(pgctl.Settings{Parameters: map[string]string{name: value}}) != nil
+						return conf.CheckParameters(map[string]string{name: value}) != nil
 					})
 				}
 				names := slices.Sorted(maps.Keys(chosen))

@@ -6,6 +6,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 
+	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
 )
@@ -17,7 +18,7 @@ func startStreaming(ctx context.Context, conn *pgconn.PgConn, slot string, start
 	if _, err := conn.Exec(ctx, "IDENTIFY_SYSTEM").ReadAll(); err != nil {
 		return client.WithCause(ctx, err)
 	}
-	conn.Frontend().Send(&pgproto3.Query{String: "START_REPLICATION SLOT " + pg.QuoteIdentifier(slot) + " PHYSICAL " + start.String()})
+	conn.Frontend().Send(&pgproto3.Query{String: "START_REPLICATION SLOT " + pgquote.Identifier(slot) + " PHYSICAL " + start.String()})
 	if err := conn.Frontend().Flush(); err != nil {
 		return client.WithCause(ctx, err)
 	}

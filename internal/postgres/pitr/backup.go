@@ -1,4 +1,5 @@
-package pgctl
+// Package pitr describes a point-in-time recovery from a base backup.
+package pitr
 
 import (
 	"errors"
@@ -12,10 +13,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Backup specifies a base backup and the point to which Controller.Restore recovers it.
+// Backup specifies a base backup and the point to which pgctl.Controller.Restore
+// recovers it.
 type Backup struct {
 	// Command is the program, with its arguments, that fills the data directory. It runs as
-	// Config.User. In each argument, {dir} is replaced by the directory, which exists and is empty.
+	// the server's user. In each argument, {dir} is replaced by the directory, which exists and is empty.
 	// The command must produce a base backup or the data of a server that was shut down.
 	Command []string
 	// RestoreCommand is the restore_command, with %f and %p. If it is empty, recovery uses only the
@@ -53,26 +55,27 @@ type Backup struct {
 // PostgreSQL and backup tools accept. A time must include its zone, as an offset, as UTC or Z, or as
 // a name such as Europe/Berlin.
 func (b Backup) Normalize() (Backup, error) {
-	if err := b.check(); err != nil {
+	if err := b.Check(); err != nil {
 		return b, err
 	}
-	target, err := b.target()
+	target, err := b.ParseTarget()
 	switch {
 	case err != nil:
 		return b, err
 	case b.Target == "time":
-		b.Value = target.Time.Format(timeLayout)
+		b.Value = target.Time.Format(TimeLayout)
 	case b.Target == "lsn":
 		b.Value = target.LSN.String()
 	}
 	return b, nil
 }
 
-const timeLayout = "2006-01-02 15:04:05.999999-07:00"
+// TimeLayout formats a time for PostgreSQL and for backup tools.
+const TimeLayout = "2006-01-02 15:04:05.999999-07:00"
 
-// check validates every field except Value, because PostgreSQL accepts more formats for that field
-// than the target method can parse.
-func (b Backup) check() error {
+// Check validates every field except Value, because PostgreSQL accepts more formats for that field
+// than ParseTarget can parse.
+func (b Backup) Check() error {
 	switch b.Target {
 	case "", "immediate":
 		if b.Value != "" {
@@ -96,8 +99,8 @@ func (b Backup) check() error {
 
 const wantTarget = "want time, lsn, name or xid and a value, or immediate without one"
 
-// target parses Value.
-func (b Backup) target() (wal.Target, error) {
+// ParseTarget parses Value.
+func (b Backup) ParseTarget() (wal.Target, error) {
 	const longestName = 63
 	target := wal.Target{Exclusive: b.Exclusive}
 	var err error
@@ -150,8 +153,8 @@ func parseTime(text string) (time.Time, error) {
 	return time.Time{}, errors.New("want a date, a time and a zone, such as '2026-05-04 13:59:00+02'")
 }
 
-// settings returns the PostgreSQL settings for recovery to a timeline with a restore_command.
-func (b Backup) settings(timeline pg.Timeline, command string) []conf.Setting {
+// Settings returns the PostgreSQL settings for recovery to a timeline with a restore_command.
+func (b Backup) Settings(timeline pg.Timeline, command string) []conf.Setting {
 	inclusive := "on"
 	if b.Exclusive {
 		inclusive = "off"
@@ -178,13 +181,14 @@ func (b Backup) settings(timeline pg.Timeline, command string) []conf.Setting {
 	return append(settings, conf.Setting{Name: "recovery_target_" + b.Target, Value: b.Value})
 }
 
-// source identifies the backup and the target, so that an interrupted recovery resumes only for the
+// Source identifies the backup and the target, so that an interrupted recovery resumes only for the
 // same request. RestoreCommand may change between attempts.
-func (b Backup) source() string {
+func (b Backup) Source() string {
 	return fmt.Sprintf("%q until %q %q exclusive %t on %q", b.Command, b.Target, b.Value, b.Exclusive, b.Timeline)
 }
 
-func (b Backup) reportf(format string, args ...any) {
+// Reportf passes a line to Progress, if that is set.
+func (b Backup) Reportf(format string, args ...any) {
 	if b.Progress != nil {
 		b.Progress(fmt.Sprintf(format, args...))
 	}
