@@ -46,6 +46,9 @@ func RecoveringFile(string) string { return "" }
 // arguments is not supported on this platform.
 func arguments(int) []string { return nil }
 
+// inOtherNamespace returns false, because this platform has no PID namespaces.
+func inOtherNamespace(context.Context, string, datadir.PidFile) bool { return false }
+
 // killOrphans is not supported on this platform.
 func killOrphans(string, uint32) error { return nil }
 

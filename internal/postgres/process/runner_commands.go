@@ -116,7 +116,12 @@ func (r *commandRunner) tryStart(ctx context.Context) (Process, error) {
 			return nil, context.Cause(ctx)
 		case <-r.cfg.Clock.After(r.cfg.Poll):
 		}
-		if p := r.postmaster(ctx); p != nil {
+		p, err := r.postmaster(ctx)
+		if err != nil {
+			r.undo(lastStart.ended)
+			return nil, err
+		}
+		if p != nil {
 			return p, nil
 		}
 	}
@@ -132,18 +137,31 @@ func (r *commandRunner) tryStart(ctx context.Context) (Process, error) {
 	return nil, failed
 }
 
-// postmaster returns the postmaster that is running on the data directory, or nil if there is none.
-func (r *commandRunner) postmaster(ctx context.Context) Process {
+// postmaster returns the postmaster that is running on the data directory, or nil if there is none
+// yet. It returns an error for a server that cannot be managed.
+func (r *commandRunner) postmaster(ctx context.Context) (Process, error) {
 	file, err := datadir.ReadPidFile(r.cfg.DataDir)
 	if err != nil || file.PID == 0 {
-		return nil
+		return nil, nil //nolint:nilerr,nilnil // the server may not have written the file yet
 	}
-	p, err := r.Adopt(ctx, file.PID)
-	if err != nil {
-		return nil
+	if p, err := r.Adopt(ctx, file.PID); err == nil {
+		return p, nil
 	}
-	return p
+	if !inOtherNamespace(ctx, r.cfg.DataDir, file) {
+		return nil, nil //nolint:nilnil // the file is left from the previous server
+	}
+	// A stop command that trusts postmaster.pid, such as pg_ctl, would not find this server.
+	left, _ := List(r.cfg.DataDir) // invisible processes are left to the stop command
+	Kill(left)
+	return nil, &pg.FaultError{
+		Kind:   pg.ErrUnsupported,
+		Path:   r.cfg.DataDir,
+		Err:    errOtherNamespace,
+		Remedy: "run the agent in the server's container, or let both share a PID namespace (for example with docker run --pid, or shareProcessNamespace in Kubernetes)",
+	}
 }
+
+var errOtherNamespace = errors.New("the start command runs PostgreSQL in another PID namespace, where its processes cannot be watched or signaled")
 
 // undo runs the stop command repeatedly until the start command has exited, and then once more.
 //
@@ -179,8 +197,8 @@ func (r *commandRunner) awaitPostmaster(ctx context.Context) (Process, error) {
 	lastCheck := r.cfg.Clock.Now()
 	failures := 0
 	for {
-		if p := r.postmaster(ctx); p != nil {
-			return p, nil
+		if p, err := r.postmaster(ctx); p != nil || err != nil {
+			return p, err
 		}
 		if now := r.cfg.Clock.Now(); len(r.commands.Status) > 0 && now.Sub(lastCheck) >= statusInterval {
 			err := r.Run(ctx, "status", r.commands.Status)
