@@ -43,7 +43,7 @@ type FixtureConfig struct {
 type Fixture struct {
 	Clock   *clock.Mock
 	Store   *memory.Cluster
-	Servers *pgmodel.Cluster // for injecting faults and running client sessions
+	Servers *pgmodel.Cluster // a pgtest.Cluster, for injecting faults and running client sessions
 	Keys    record.Keys      // of the cluster "fixture" in the namespace "service"
 	Office  ha.Office        // the leadership of the initial primary
 
@@ -57,7 +57,7 @@ type FixtureNode struct {
 	Member   quorum.Member
 	Store    dcs.Store
 	Locker   *lock.Locker
-	Postgres *pgmodel.Controller
+	Postgres *pgmodel.Controller // a pgtest.Controller
 	Memory   *localstate.Memory
 	// MemberLock announces that a replica is streaming and may be a quorum member. It is nil on the
 	// initial primary.

@@ -24,10 +24,11 @@ type Config struct {
 	Agent Agent    // the program that runs on each host
 
 	// Postgres, if not nil, puts an uninitialized PostgreSQL server on each host, which the agent
-	// controls through Env.Postgres. The simulator sets the fields Nodes, Reachable and Now.
+	// controls through Env.Postgres. Set it to &pgtest.Config{}. The simulator sets the fields Nodes,
+	// Reachable and Now.
 	Postgres *pgmodel.Config
 	// Guard adds a guard that enforces each server's deadline. Env.Postgres then supports
-	// ha.DeadlineSetter.
+	// pg.FeatureGuard.
 	Guard bool
 	// Retry is the servers' wal_retrieve_retry_interval. The default is 1 s.
 	Retry time.Duration
@@ -91,7 +92,8 @@ func (w *World) Hosts() []string { return w.world.Names() }
 // and test setup.
 func (w *World) Store() dcs.Store { return w.world.Store() }
 
-// Cluster returns the model of the PostgreSQL servers, or nil if Config.Postgres is not set.
+// Cluster returns the model of the PostgreSQL servers, or nil if Config.Postgres is not set. Its
+// type is pgtest.Cluster.
 func (w *World) Cluster() *pgmodel.Cluster {
 	if w.world.servers == nil {
 		return nil

@@ -3,19 +3,25 @@
 // promotes, rewinds and clones it, and reports its status. The controller makes no decisions of its
 // own. Package ha makes them and calls the controller through the pg.Controller interface.
 //
+// [New] returns the controller for a [Config], and [Check] validates a Config without changing
+// anything. The controller has every pg.Feature that applies to a database server; see
+// [Controller.Supports]. pg.Controller documents the contract of its methods, and their comments here
+// add only what is specific to this implementation.
+//
 // # Processes
 //
-// By default, the controller is the postmaster's parent. It runs the postgres binary directly and
+// Without a guard, the controller is the postmaster's parent. It runs the postgres binary directly and
 // waits for it, so it detects an exit without polling. A server that outlives its controller is
 // found again through postmaster.pid, and is then watched with a pidfd on Linux or by polling
 // elsewhere. With Config.Commands, another program such as systemd is the parent, and the
-// controller watches the server in the same way.
+// controller watches the server in the same way. The server must run in the controller's PID
+// namespace; see [Commands].
 //
-// With Config.Guard, the parent is pghad-guard, a small program that stops a writable server when
-// the deadline from SetDeadline passes. The guard and the server outlive the controller, and the
-// next controller takes over both. If the guard dies, the server is stopped by the kernel, and also
-// by the controller if one is running. Each guard supervises one run of the server and exits with
-// it.
+// Unless Config.NoGuard is set, the parent is pghad-guard, a small program that stops a writable
+// server when the deadline from SetDeadline passes. The guard and the server outlive the controller,
+// and the next controller takes over both. If the guard dies, the server is stopped by the kernel,
+// and also by the controller if one is running. Each guard supervises one run of the server and exits
+// with it.
 //
 // A server is considered stopped only when all of its processes have exited, because backends
 // outlive a killed postmaster by a few milliseconds and can still write. The server's processes are
@@ -164,7 +170,7 @@
 // pg.ErrIncompleteCopy until a clone has replaced the data. Leftover placeholder history files are
 // removed.
 //
-// A controller may be killed between any two of its side effects (see [Effects]), and the next
+// A controller may be killed between any two of its side effects, and the next
 // controller reaches the same final state. On Linux, tools such as pg_rewind are killed along with
 // the controller. Elsewhere they hold the controller's lock, which blocks the next controller until
 // they exit.
