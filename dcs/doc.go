@@ -19,8 +19,8 @@
 // ErrInvalid, ErrClosed), or has an unknown outcome (ErrAmbiguous). An unknown outcome is not a
 // failure: the write may have been applied, or may be applied later. Before relying on such a key,
 // a client must rewrite it, guarded by the revision that it just read, so that the delayed write
-// can no longer succeed. Settle does this. A failed read reveals nothing about a key, so an error
-// must never be treated as an empty result.
+// can no longer succeed. A failed read reveals nothing about a key, so an error must never be
+// treated as an empty result.
 //
 // An implementation may report a definite failure only for responses that the store documents as
 // being sent before it does anything. Errors that a gateway or proxy could have generated, such as

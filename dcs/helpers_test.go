@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 	"github.com/pghad/pghad/dcs/memory"
 )
 
@@ -29,11 +30,11 @@ func TestHelpers(t *testing.T) {
 	_, err = dcs.CompareAndSwap(ctx, s, "/k", first, []byte("3"), "")
 	require.ErrorIs(t, err, dcs.ErrConflict)
 
-	require.ErrorIs(t, dcs.Delete(ctx, s, "/k", first), dcs.ErrConflict)
-	require.ErrorIs(t, dcs.Delete(ctx, s, "/k", 0), dcs.ErrInvalid)
+	require.ErrorIs(t, guarded.Delete(ctx, s, "/k", first), dcs.ErrConflict)
+	require.ErrorIs(t, guarded.Delete(ctx, s, "/k", 0), dcs.ErrInvalid)
 	_, err = s.Commit(ctx, dcs.Txn{If: []dcs.Guard{dcs.Held("/k", first), dcs.At("/k", second), dcs.At("/none", 0)}})
 	require.NoError(t, err)
-	require.NoError(t, dcs.Delete(ctx, s, "/k", second))
+	require.NoError(t, guarded.Delete(ctx, s, "/k", second))
 
 	third, err := dcs.Put(ctx, s, "/k", []byte("3"))
 	require.NoError(t, err)

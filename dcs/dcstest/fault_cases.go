@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 )
 
 var faultCases = []suiteCase{
@@ -252,7 +253,7 @@ func unansweredWriteOutcomes(t *testing.T, e *env, startOutage func(t *testing.T
 		require.Contains(t, []string{"before", "after"}, string(kv.Value))
 	}
 
-	settled, err := dcs.Settle(e.ctx, a, e.key("swapped"))
+	settled, err := guarded.Settle(e.ctx, a, e.key("swapped"))
 	require.NoError(t, err)
 	e.sleep(t, grace/4)
 	require.Equal(t, settled, e.get(t, b, "swapped"), "a settled key must not change")
@@ -539,7 +540,7 @@ func lostWriteReplyIsUnknown(t *testing.T, e *env) {
 	e.reconnected(t, a)
 
 	err = e.lostReply(t, func(ctx context.Context) error {
-		return dcs.Delete(ctx, a, e.key("deleted"), deleted)
+		return guarded.Delete(ctx, a, e.key("deleted"), deleted)
 	})
 	require.ErrorIs(t, err, dcs.ErrAmbiguous)
 	e.absent(t, b, "deleted")
@@ -741,7 +742,7 @@ func watchSurvivesCompactionWhileCutOff(t *testing.T, e *env) {
 	caughtUp := e.follow(t, updates)
 	heal := e.partition(t, "a")
 	e.count(t, b, 1, 20)
-	require.NoError(t, dcs.Delete(e.ctx, b, e.key("gone"), e.get(t, b, "gone").Revision))
+	require.NoError(t, guarded.Delete(e.ctx, b, e.key("gone"), e.get(t, b, "gone").Revision))
 	require.NoError(t, as[Compacter](e).Compact(e.ctx))
 	heal()
 	e.count(t, b, 20, 25)
@@ -756,7 +757,7 @@ func guardsSurviveCompaction(t *testing.T, e *env) {
 	token := e.create(t, s, "lock", "")
 	rev := e.put(t, s, "record", "1")
 	former := e.put(t, s, "gone", "1")
-	require.NoError(t, dcs.Delete(e.ctx, s, e.key("gone"), former))
+	require.NoError(t, guarded.Delete(e.ctx, s, e.key("gone"), former))
 	e.count(t, s, 0, 10)
 	require.NoError(t, as[Compacter](e).Compact(e.ctx))
 

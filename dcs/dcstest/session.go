@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 )
 
 var sessionCases = []suiteCase{
@@ -355,7 +356,7 @@ func moveKeepsTheFence(t *testing.T, e *env) {
 		require.ErrorIs(t, err, dcs.ErrConflict, "a guard from before the move must fail")
 	}
 	kv := e.get(t, s, "bound")
-	require.NoError(t, dcs.Delete(e.ctx, s, kv.Key, kv.Revision))
+	require.NoError(t, guarded.Delete(e.ctx, s, kv.Key, kv.Revision))
 	require.Greater(t, e.create(t, s, "bound", first.ID()), kv.Created, "the next token must be greater")
 }
 
@@ -452,7 +453,7 @@ func renewalProvesGuards(t *testing.T, e *env) {
 	}
 	require.NoError(t, prover.RenewIf(e.ctx, many))
 
-	require.NoError(t, dcs.Delete(e.ctx, s, e.key("lock"), token))
+	require.NoError(t, guarded.Delete(e.ctx, s, e.key("lock"), token))
 	require.ErrorIs(t, prover.RenewIf(e.ctx, hold), dcs.ErrConflict)
 	require.NoError(t, prover.RenewIf(e.ctx, hold[1:]), "the session must still be usable")
 	require.NoError(t, session.Close(e.ctx))

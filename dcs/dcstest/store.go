@@ -18,6 +18,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 )
 
 var storeCases = []suiteCase{
@@ -239,7 +240,7 @@ func listIncludesStableKeys(t *testing.T, e *env) {
 			key := e.key(fmt.Sprintf("f/%d/%d", i%3+4, i%2)) // next to and below the stable keys
 			var rev dcs.Revision
 			if rev, err = dcs.Create(e.ctx, a, key, nil, ""); err == nil {
-				err = dcs.Delete(e.ctx, a, key, rev)
+				err = guarded.Delete(e.ctx, a, key, rev)
 			}
 		}
 		done <- err
@@ -265,7 +266,7 @@ func keyWithValueAndChildren(t *testing.T, e *env) {
 	e.absent(t, s, "k")
 	e.put(t, s, "k", "then the parent")
 	require.Equal(t, "then the parent", string(e.get(t, s, "k").Value))
-	require.NoError(t, dcs.Delete(e.ctx, s, e.key("k"), e.get(t, s, "k").Revision))
+	require.NoError(t, guarded.Delete(e.ctx, s, e.key("k"), e.get(t, s, "k").Revision))
 	require.Equal(t, "first the child", string(e.get(t, s, "k/child").Value))
 	e.absent(t, s, "k")
 }
@@ -305,14 +306,14 @@ func casStaleRevision(t *testing.T, e *env) {
 
 	_, err = dcs.CompareAndSwap(e.ctx, s, e.key("k"), first, []byte("3"), "")
 	require.ErrorIs(t, err, dcs.ErrConflict)
-	require.ErrorIs(t, dcs.Delete(e.ctx, s, e.key("k"), first), dcs.ErrConflict)
+	require.ErrorIs(t, guarded.Delete(e.ctx, s, e.key("k"), first), dcs.ErrConflict)
 	require.Equal(t, "2", string(e.get(t, s, "k").Value))
 }
 
 func casDetectsRecreate(t *testing.T, e *env) {
 	s := e.client(t, "a")
 	read := e.put(t, s, "k", "1")
-	require.NoError(t, dcs.Delete(e.ctx, s, e.key("k"), read))
+	require.NoError(t, guarded.Delete(e.ctx, s, e.key("k"), read))
 	e.create(t, s, "k", "")
 
 	_, err := dcs.CompareAndSwap(e.ctx, s, e.key("k"), read, []byte("late"), "")
@@ -353,7 +354,7 @@ func revisionsGrowThroughDelete(t *testing.T, e *env) {
 		require.Greater(t, created, last)
 		last = e.put(t, s, "k", "again")
 		require.Greater(t, last, created)
-		require.NoError(t, dcs.Delete(e.ctx, s, e.key("k"), last))
+		require.NoError(t, guarded.Delete(e.ctx, s, e.key("k"), last))
 	}
 }
 
@@ -373,7 +374,7 @@ func createdIsStableAcrossWrites(t *testing.T, e *env) {
 	_, err = s.Commit(e.ctx, dcs.Txn{If: []dcs.Guard{{Key: e.key("k"), Created: token, Revision: rev}}})
 	require.NoError(t, err)
 
-	require.NoError(t, dcs.Delete(e.ctx, s, e.key("k"), rev))
+	require.NoError(t, guarded.Delete(e.ctx, s, e.key("k"), rev))
 	_, err = s.Commit(e.ctx, held)
 	require.ErrorIs(t, err, dcs.ErrConflict, "a token guard must fail for a missing key")
 }
@@ -474,7 +475,7 @@ func binaryAndEmptyValues(t *testing.T, e *env) {
 		require.NoError(t, err)
 		kv := e.get(t, s, name)
 		require.True(t, bytes.Equal(value, kv.Value), "value %s was corrupted", name)
-		require.NoError(t, dcs.Delete(e.ctx, s, e.key(name), kv.Revision))
+		require.NoError(t, guarded.Delete(e.ctx, s, e.key(name), kv.Revision))
 	}
 }
 

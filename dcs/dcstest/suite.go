@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -263,7 +264,7 @@ func (e *env) abandon(t *testing.T, s dcs.Store, session dcs.Session, sent time.
 			if err != nil {
 				return err
 			}
-			return dcs.Delete(ctx, s, kv.Key, kv.Revision)
+			return guarded.Delete(ctx, s, kv.Key, kv.Revision)
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 )
 
 var watchCases = []suiteCase{
@@ -81,7 +82,7 @@ func eventuallyLatest(t *testing.T, e *env) {
 		e.put(t, a, "k", strconv.Itoa(i))
 	}
 	e.put(t, a, "gone", "")
-	require.NoError(t, dcs.Delete(e.ctx, a, e.key("gone"), e.get(t, a, "gone").Revision))
+	require.NoError(t, guarded.Delete(e.ctx, a, e.key("gone"), e.get(t, a, "gone").Revision))
 	last := e.put(t, a, "last", "")
 	kvs := e.await(t, updates, func(kvs []dcs.KV) bool {
 		return slices.ContainsFunc(kvs, func(kv dcs.KV) bool { return kv.Revision == last })

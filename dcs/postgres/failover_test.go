@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/dcs/postgres"
 	"github.com/pghad/pghad/internal/test/prove"
@@ -152,7 +153,7 @@ func testLostRelease(t *testing.T, dsn, tables string, renewals int) {
 	session := c.newSession(t, time.Hour)
 	released, kept := c.create(t, mailer, session), c.create(t, "/jobs/other", session)
 	restore := c.backUp(t, tables)
-	require.NoError(t, dcs.Delete(t.Context(), c.store, mailer, released.token))
+	require.NoError(t, guarded.Delete(t.Context(), c.store, mailer, released.token))
 	for range renewals {
 		require.NoError(t, session.Renew(t.Context()))
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 	"github.com/pghad/pghad/dcs/zk"
 )
 
@@ -247,5 +248,5 @@ func remove(t *testing.T, s dcs.Store, key string) {
 	t.Helper()
 	kv, err := s.Get(t.Context(), key)
 	require.NoError(t, err)
-	require.NoError(t, dcs.Delete(t.Context(), s, key, kv.Revision))
+	require.NoError(t, guarded.Delete(t.Context(), s, key, kv.Revision))
 }

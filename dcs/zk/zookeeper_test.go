@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 	"github.com/pghad/pghad/dcs/zk"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -213,7 +214,7 @@ func TestGuardsDetectRecreation(t *testing.T) {
 	require.NoError(t, err)
 	_, folder, err := conn.Exists(cfg.Chroot + "/a/b")
 	require.NoError(t, err)
-	require.NoError(t, dcs.Delete(t.Context(), s, "/a/b/k", last))
+	require.NoError(t, guarded.Delete(t.Context(), s, "/a/b/k", last))
 	next, _ := write()
 	_, after, err := conn.Exists(cfg.Chroot + "/a/b/:k")
 	require.NoError(t, err)

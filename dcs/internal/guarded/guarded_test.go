@@ -1,4 +1,4 @@
-package dcs_test
+package guarded_test
 
 import (
 	"context"
@@ -7,6 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/dcs/internal/guarded"
 	"github.com/pghad/pghad/dcs/memory"
 )
 
@@ -26,14 +27,14 @@ func TestSettle(t *testing.T) {
 	cluster := memory.New(memory.Config{})
 	t.Cleanup(cluster.Close)
 	s, ctx := cluster.Client("a"), t.Context()
-	_, err := dcs.Settle(ctx, s, "/k")
+	_, err := guarded.Settle(ctx, s, "/k")
 	require.ErrorIs(t, err, dcs.ErrNotFound)
 	session, err := s.NewSession(ctx, 1e9)
 	require.NoError(t, err)
 	before, err := dcs.Create(ctx, s, "/k", []byte("1"), session.ID())
 	require.NoError(t, err)
 
-	settled, err := dcs.Settle(ctx, s, "/k")
+	settled, err := guarded.Settle(ctx, s, "/k")
 	require.NoError(t, err)
 	kv, err := s.Get(ctx, "/k")
 	require.NoError(t, err)
@@ -46,6 +47,6 @@ func TestSettle(t *testing.T) {
 		_, err := dcs.Put(ctx, s, "/k", []byte("2"))
 		require.NoError(t, err)
 	}}
-	_, err = dcs.Settle(ctx, racing, "/k")
+	_, err = guarded.Settle(ctx, racing, "/k")
 	require.ErrorIs(t, err, dcs.ErrConflict)
 }
