@@ -152,6 +152,18 @@ var rules = []rule{
 		never:       []string{"./agent", "./cmd/...", "./examples/...", "./internal/app/...", "./internal/test/testbed/...", "./internal/test/workload/..."},
 	},
 	{
+		description: "a fleet tool must not link the daemon, or a package that registers global handlers or metrics",
+		from:        []string{"./ha/admin", "./ha/view", "./internal/inspect"},
+		never: slices.Concat(backends, tools, metrics, []string{
+			"./agent", "./internal/app/...", "./internal/postgres/...", "net/http/...", "expvar",
+		}),
+	},
+	{
+		description: "the fleet example may link only the client of its store",
+		from:        []string{"./examples/fleet"},
+		never:       []string{"./agent", "./internal/app/...", "go.etcd.io/etcd/server/...", "github.com/aws/...", "github.com/jackc/..."},
+	},
+	{
 		description: "pgxha may depend only on pgx, internal/watch and the standard library",
 		from:        []string{"./pgxha"},
 		only:        []string{"std", "./internal/watch", "github.com/jackc/...", "golang.org/x/crypto/...", "golang.org/x/sync/...", "golang.org/x/text/..."},

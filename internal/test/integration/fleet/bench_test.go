@@ -25,7 +25,7 @@ const (
 
 // BenchmarkFleet measures the figures in docs/fleets.md. Run it with -benchtime 1x.
 func BenchmarkFleet(b *testing.B) {
-	c, _ := testbed.StartCluster(b, testbed.ClusterConfig{})
+	c, _ := testbed.StartCluster(b, testbed.ClusterConfig{NoCommitModule: true})
 	source, err := c.Client(b.Context())
 	require.NoError(b, err)
 	kvs, err := source.List(b.Context(), c.Keys().Prefix())

@@ -151,7 +151,7 @@ func TestOneConnectionPerEtcdMember(t *testing.T) {
 func TestWatchOfARealCluster(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
-	c, primary := testbed.StartCluster(t, testbed.ClusterConfig{})
+	c, primary := testbed.StartCluster(t, testbed.ClusterConfig{NoCommitModule: true})
 	store, err := c.Client(t.Context())
 	require.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
@@ -162,9 +162,6 @@ func TestWatchOfARealCluster(t *testing.T) {
 	require.Equal(t, primary, changes.until(admin.EventSynced)[0].View.Leader)
 	last := func(kind admin.EventKind) admin.Event {
 		all := changes.until(kind)
-		for _, event := range all {
-			t.Log(event.Kind, event.From, event.To, event.View.Verdict.Code)
-		}
 		return all[len(all)-1]
 	}
 
