@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/internal/storeinfo"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -241,4 +242,23 @@ func sleep(t *testing.T, d time.Duration) {
 	case <-timer.C:
 	case <-t.Context().Done():
 	}
+}
+
+// TestListMembers verifies that Members judges each member, whether or not it is an endpoint.
+func TestListMembers(t *testing.T) {
+	t.Parallel()
+	c := testbed.StartEtcdCluster(t, testbed.EtcdConfig{Binary: testbed.NeedEtcd(t)}, 3)
+	leader, others, err := c.Leader(t.Context())
+	require.NoError(t, err)
+	s := open(t, etcd.Config{Endpoints: []string{leader.Address(), others[0].Address()}})
+	awaitResponding := func(want int) {
+		require.Eventually(t, func() bool {
+			members, err := s.Members(within(t, testTimeout))
+			responding := slices.DeleteFunc(slices.Clone(members), func(m storeinfo.Member) bool { return !m.Responds })
+			return err == nil && len(members) == 3 && len(responding) == want
+		}, testTimeout, 100*time.Millisecond)
+	}
+	awaitResponding(3)
+	require.NoError(t, others[0].Kill())
+	awaitResponding(2)
 }
