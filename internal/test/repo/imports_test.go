@@ -99,6 +99,8 @@ func TestRulesFindViolations(t *testing.T) {
 		"ZooKeeper's client":    direct("dcs/etcd", "github.com/go-zookeeper/zk"),
 		"pgx may":               direct("dcs/dcstest", "github.com/jackc/pgx/v5/pgconn"),
 		"pgxha may":             indirect("pgxha", ours+"dcs"),
+		"a fleet tool":          indirect("ha/admin", "net/http/pprof"),
+		"the fleet example":     indirect("examples/fleet", "go.etcd.io/etcd/server/v3/embed"),
 		"only test suites":      direct("ha/role", "testing/synctest"),
 		"the library must":      direct("dcs/dcstest", ours+"internal/test/testbed"),
 		"an example must not i": direct("examples/agent", ours+"internal/timectx"),
