@@ -31,7 +31,7 @@ func TestMutantsTable(t *testing.T) {
 	}
 	require.Equal(t, there, named)
 
-	for _, test := range regexp.MustCompile("`(ha[a-z/]*|dcs/lock|pg/pgtest)` (Test[A-Za-z]+)").FindAllStringSubmatch(string(text), -1) {
+	for _, test := range regexp.MustCompile("`(ha[a-z/]*|dcs/lock|internal/pgmodel)` (Test[A-Za-z]+)").FindAllStringSubmatch(string(text), -1) {
 		require.True(t, hasTest(t, test[1], test[2]), "%s has no %s", test[1], test[2])
 	}
 }

@@ -37,7 +37,7 @@ var (
 
 // elsewhere lists the packages that -mutants-elsewhere tests. The store backends are omitted
 // because they use only locks.
-var elsewhere = []string{"./dcs/lock/...", "./ha", "./internal/decide/election", "./ha/leadership", "./internal/localstate", "./ha/quorum", "./ha/record", "./internal/decide/rejoin", "./ha/role", "./internal/decide/switchover", "./ha/syncrep", "./ha/api", "./pg", "./pg/pgtest", "./internal/test/integration", "./examples/..."}
+var elsewhere = []string{"./dcs/lock/...", "./ha", "./internal/decide/election", "./ha/leadership", "./internal/localstate", "./ha/quorum", "./ha/record", "./internal/decide/rejoin", "./ha/role", "./internal/decide/switchover", "./ha/syncrep", "./ha/api", "./pg", "./internal/pgmodel", "./internal/test/integration", "./examples/..."}
 
 // simulated matches the tests in other packages that use the simulator or inject bugs themselves.
 const simulated = "TestLockerRandom|TestLockerMutants|TestClusters|TestPlantedBug.*"

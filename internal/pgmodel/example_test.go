@@ -72,8 +72,7 @@ func (c ownController) Fence(ctx context.Context) error {
 	return c.Controller.Fence(ctx)
 }
 
-// TestCustomControllerConformance shows how to run the recipes against a custom controller, in this
-// case a wrapper around the model's.
+// TestCustomControllerConformance runs the recipes against a wrapper around the model's controller.
 func TestCustomControllerConformance(t *testing.T) {
 	t.Parallel()
 	pgmodel.Run(t, func(t *testing.T, names []string) pgmodel.Servers {
