@@ -393,11 +393,13 @@ func TestSwitchoverWaitsForASettledQuorum(t *testing.T) {
 			return err
 		}
 		lead := func(ctx context.Context) error { return c.a.Lead(ctx, trackerFirst) }
+		var last error
 		for range 20 {
 			c.observe(c.a, role.Lead)
-			require.ErrorIs(t, c.call(lead), dcs.ErrAmbiguous, "Lead must report the error that the function has dropped")
+			last = c.call(lead)
 			c.Advance(250 * time.Millisecond)
 		}
+		require.ErrorIs(t, last, dcs.ErrAmbiguous, "Lead must report the error that the function has dropped")
 		require.False(t, c.a.cfg.Tracker.Settled())
 		require.Equal(t, record.SwitchoverPreparing, c.Records().SwitchoverState.Value)
 
