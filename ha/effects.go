@@ -8,16 +8,16 @@ type Effects struct {
 	After  func(name string)
 }
 
-// Run calls effect between the Before and After hooks.
-func (e Effects) Run(name string, effect func() error) error {
-	e.Mark(name, false)
+// run calls effect between the Before and After hooks.
+func (e Effects) run(name string, effect func() error) error {
+	e.mark(name, false)
 	err := effect()
-	e.Mark(name, true)
+	e.mark(name, true)
 	return err
 }
 
-// Mark calls the After hook if done is true, and the Before hook otherwise.
-func (e Effects) Mark(name string, done bool) {
+// mark calls the After hook if done is true, and the Before hook otherwise.
+func (e Effects) mark(name string, done bool) {
 	switch {
 	case !done && e.Before != nil:
 		e.Before(name)

@@ -427,7 +427,7 @@ func (e *Elector) open(ctx context.Context, now Records, plan election.Plan) err
 		txn.If = e.deposeGuards(now)
 		txn.Then = append(txn.Then, leasing.Deletions(e.cfg.Keys.Leader())...)
 	}
-	err = e.cfg.Effects.Run("election/open", func() error { return e.asCoordinator(ctx, txn) })
+	err = e.cfg.Effects.run("election/open", func() error { return e.asCoordinator(ctx, txn) })
 	if err != nil {
 		return err
 	}
@@ -520,7 +520,7 @@ func (e *Elector) vote(ctx context.Context, now Records, plan election.Plan) err
 			unvoted = dcs.Guard{Key: key, Revision: before.Revision}
 		}
 	}
-	err = e.cfg.Effects.Run("election/vote", func() error {
+	err = e.cfg.Effects.run("election/vote", func() error {
 		return e.commit(ctx, dcs.Txn{
 			If:   append(e.electionGuards(now), unvoted),
 			Then: []dcs.Op{{Key: key, Value: stored.Encode(vote)}},
@@ -568,7 +568,7 @@ func (e *Elector) catchUp(ctx context.Context, now Records, plan election.Plan) 
 		return false, err
 	}
 	up.NoDelay = true // a standby streams only after it has replayed its local WAL
-	err = e.cfg.Effects.Run("election/catch-up", func() error { return e.cfg.Postgres.Follow(ctx, up) })
+	err = e.cfg.Effects.run("election/catch-up", func() error { return e.cfg.Postgres.Follow(ctx, up) })
 	if err != nil {
 		return false, fmt.Errorf("could not follow %s: %w", plan.Source, err)
 	}
@@ -586,7 +586,7 @@ func (e *Elector) savePromisedTerm(id uint64, nonce string) error {
 	if local.Bars(id, nonce) {
 		return fmt.Errorf("%w: this node has promised term %d", localstate.ErrPledged, local.Pledge)
 	}
-	return e.cfg.Effects.Run("election/pledge", func() error {
+	return e.cfg.Effects.run("election/pledge", func() error {
 		return e.cfg.Memory.Update(func(s *localstate.LocalState) { s.Bind(id, nonce) })
 	})
 }
@@ -615,7 +615,7 @@ func (e *Elector) name(ctx context.Context, now Records, plan election.Plan) err
 		If:   guards,
 		Then: []dcs.Op{{Key: e.cfg.Keys.FailoverState(), Value: stored.Encode(state)}},
 	}
-	if err := e.cfg.Effects.Run("election/name", func() error { return e.asCoordinator(ctx, txn) }); err != nil {
+	if err := e.cfg.Effects.run("election/name", func() error { return e.asCoordinator(ctx, txn) }); err != nil {
 		return err
 	}
 	level := slog.LevelInfo
@@ -650,7 +650,7 @@ func (e *Elector) takeOver(ctx context.Context, now Records, plan election.Plan)
 	state.Phase = stored.PhaseTaken
 	txn := newTermTxn(keys, now, state, next, history)
 	var lease *lock.Lease
-	err = e.cfg.Effects.Run("election/take-over", func() error {
+	err = e.cfg.Effects.run("election/take-over", func() error {
 		lease, err = e.cfg.Locker.TryAcquireWith(ctx, keys.Leader(), []byte(e.cfg.Name), txn)
 		return err
 	})

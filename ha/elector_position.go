@@ -30,7 +30,7 @@ func (e *Elector) fencedPosition(ctx context.Context, now Records) (position pg.
 		return pg.Position{}, false, errors.New("cannot vote until the old data directory has been restored in place of the unfinished clone")
 	}
 	if local.BelowFloor() {
-		err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) })
+		err := e.cfg.Effects.run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) })
 		if err != nil {
 			return pg.Position{}, false, fmt.Errorf("could not stop the inconsistent standby: %w", err)
 		}
@@ -38,13 +38,13 @@ func (e *Elector) fencedPosition(ctx context.Context, now Records) (position pg.
 	}
 	// The server is isolated before its position is read. Otherwise it could acknowledge more
 	// commits afterward, which would be in no vote and which the winner could lack.
-	if err = e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Fence(ctx) }); err == nil {
+	if err = e.cfg.Effects.run("election/fence", func() error { return e.cfg.Postgres.Fence(ctx) }); err == nil {
 		position, err = e.cfg.Postgres.Position(ctx)
 	}
 	if err != nil {
 		return pg.Position{}, false, fmt.Errorf("%w: %w", errNoPosition, err)
 	}
-	if err := e.checkPosition(now, position, e.Lineage(ctx, position)); err != nil {
+	if err := e.checkPosition(now, position, e.lineageOf(ctx, position)); err != nil {
 		return pg.Position{}, false, err
 	}
 	return position, true, nil
@@ -101,7 +101,7 @@ func (e *Elector) stoppedPosition(ctx context.Context, now Records, cause error)
 	}
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout, "reading the WAL files")
 	defer cancel()
-	if err := e.cfg.Effects.Run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) }); err != nil {
+	if err := e.cfg.Effects.run("election/fence", func() error { return e.cfg.Postgres.Stop(ctx, pg.StopImmediate) }); err != nil {
 		return pg.Position{}, errors.Join(cause, err)
 	}
 	position, lineage, err := e.cfg.Postgres.StoppedPosition(ctx)
@@ -128,9 +128,9 @@ func (e *Elector) checkPosition(now Records, position pg.Position, lineage pg.Li
 	return nil
 }
 
-// Lineage returns the timeline history for a position of the local server, as far as the server
+// lineageOf returns the timeline history for a position of the local server, as far as the server
 // reports it. Timeline 1 has no history.
-func (e *Elector) Lineage(ctx context.Context, position pg.Position) pg.Lineage {
+func (e *Elector) lineageOf(ctx context.Context, position pg.Position) pg.Lineage {
 	if position.Timeline > 1 {
 		if status, err := e.cfg.Postgres.Status(ctx); err == nil && status.Timeline == position.Timeline {
 			return status.Lineage

@@ -12,11 +12,11 @@ import (
 	"github.com/pghad/pghad/internal/stored"
 )
 
-// MayReturn returns nil if this node may resume its leadership without an election. The node must
+// mayReturn returns nil if this node may resume its leadership without an election. The node must
 // be the recorded primary, and no other node may hold the lock or have won an election. The caller
 // must ensure that the server has every commit of its term: it is still running as the primary, or is
 // unchanged since the clean shutdown that ended the term.
-func (e *Elector) MayReturn(now Records) error {
+func (e *Elector) mayReturn(now Records) error {
 	state := now.Failover.Value
 	switch {
 	case now.Leader.Held():
@@ -34,12 +34,12 @@ func (e *Elector) MayReturn(now Records) error {
 	return nil
 }
 
-// Return lets the recorded primary reacquire the leader lock without an election, for example after a
+// returnToOffice lets the recorded primary reacquire the leader lock without an election, for example after a
 // store outage. It uses one transaction, which fails if another node holds the lock or has won an
 // election. The result is a new term on the same timeline. If an election is open, the term takes
 // its ID, so that nodes that are isolated for it can follow again.
-func (e *Elector) Return(ctx context.Context, now Records) (*Office, error) {
-	if err := e.MayReturn(now); err != nil {
+func (e *Elector) returnToOffice(ctx context.Context, now Records) (*Office, error) {
+	if err := e.mayReturn(now); err != nil {
 		return nil, fmt.Errorf("could not resume leadership: %w", err)
 	}
 	last, err := clusterstate.LastTerm(now)
@@ -62,7 +62,7 @@ func (e *Elector) Return(ctx context.Context, now Records) (*Office, error) {
 	state.Phase = stored.PhaseTaken
 	state.Winner = e.self()
 	state.Reason = "the recorded primary resumed its leadership"
-	err = e.cfg.Effects.Run("office/pledge", func() error {
+	err = e.cfg.Effects.run("office/pledge", func() error {
 		return e.cfg.Memory.Update(func(s *localstate.LocalState) {
 			if open {
 				s.Bind(state.ID, state.Nonce)
@@ -78,7 +78,7 @@ func (e *Elector) Return(ctx context.Context, now Records) (*Office, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = e.cfg.Effects.Run("office/return", func() error {
+	err = e.cfg.Effects.run("office/return", func() error {
 		office.Lease, err = e.cfg.Locker.TryAcquireWith(ctx, e.cfg.Keys.Leader(), []byte(e.cfg.Name), txn)
 		return err
 	})
@@ -128,11 +128,11 @@ func (e *Elector) sameTimeline(now Records, state stored.FailoverState, last sto
 	return &Office{Term: state.ID, Nonce: state.Nonce, Timeline: last.Timeline, Recorded: next.Config}, txn, nil
 }
 
-// TakeUp resumes a term whose `leader` key still exists, identified by the token and nonce that
+// takeUp resumes a term whose `leader` key still exists, identified by the token and nonce that
 // this node saved on disk. It is used after the agent restarted or the lease expired locally during
 // a store outage. The server must be running as the primary of that term. One transaction moves the
 // key to the Locker's session and rewrites `quorum`.
-func (e *Elector) TakeUp(ctx context.Context, now Records, mark localstate.OfficeMark) (*Office, error) {
+func (e *Elector) takeUp(ctx context.Context, now Records, mark localstate.OfficeMark) (*Office, error) {
 	state := now.Failover.Value
 	local := e.cfg.Memory.State()
 	term, err := now.InOffice()
@@ -157,7 +157,7 @@ func (e *Elector) TakeUp(ctx context.Context, now Records, mark localstate.Offic
 		If:   []dcs.Guard{now.Failover.Guard(keys.FailoverState()), now.Quorum.Guard(keys.Quorum())},
 		Then: []dcs.Op{{Key: keys.Quorum(), Value: stored.Encode(next)}},
 	}
-	err = e.cfg.Effects.Run("office/take-up", func() error {
+	err = e.cfg.Effects.run("office/take-up", func() error {
 		office.Lease, err = e.cfg.Locker.Adopt(ctx, keys.Leader(), mark.Token, []byte(e.cfg.Name), txn)
 		return err
 	})

@@ -131,7 +131,7 @@ func (e *Elector) streamFrom(ctx context.Context, now Records, source string, he
 	if err == nil {
 		up.NoDelay = true
 		up.Slot = "" // the source may have no slot for this node
-		err = e.cfg.Effects.Run("election/catch-up", func() error { return e.cfg.Postgres.Follow(ctx, up) })
+		err = e.cfg.Effects.run("election/catch-up", func() error { return e.cfg.Postgres.Follow(ctx, up) })
 	}
 	if err != nil {
 		e.salvage.err = err

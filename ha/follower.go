@@ -457,7 +457,7 @@ func (f *follower) isolate(ctx context.Context, how follow.Isolation) error {
 	if _, err := f.cfg.Postgres.Position(ctx); err == nil {
 		return nil // already isolated, by a vote or at startup
 	}
-	if err := f.cfg.Effects.Run("follow/fence", func() error { return f.cfg.Postgres.Fence(ctx) }); err != nil {
+	if err := f.cfg.Effects.run("follow/fence", func() error { return f.cfg.Postgres.Fence(ctx) }); err != nil {
 		return fmt.Errorf("could not isolate the standby: %w", err)
 	}
 	return nil
@@ -479,7 +479,7 @@ func (f *follower) position(ctx context.Context) *follow.Isolated {
 	if err != nil {
 		return &follow.Isolated{Err: fmt.Errorf("could not read the local WAL position: %w", err)}
 	}
-	return &follow.Isolated{Own: own, Lineage: f.elector.Lineage(ctx, own)}
+	return &follow.Isolated{Own: own, Lineage: f.elector.lineageOf(ctx, own)}
 }
 
 // identify queries an upstream's identity and verifies that it has the cluster's system identifier.
@@ -514,7 +514,7 @@ func (f *follower) startFollowing(ctx context.Context, term followedTerm, to fol
 	if err := f.savePromisedTerm(term); err != nil {
 		return err
 	}
-	err := f.cfg.Effects.Run("follow/point", func() error { return f.cfg.Postgres.Follow(ctx, to.Upstream) })
+	err := f.cfg.Effects.run("follow/point", func() error { return f.cfg.Postgres.Follow(ctx, to.Upstream) })
 	if err != nil {
 		return fmt.Errorf("could not follow %s: %w", to.Upstream.Address(), err)
 	}
@@ -552,7 +552,7 @@ func (f *follower) savePromisedTerm(term followedTerm) error {
 	if term.ID == 0 {
 		return nil
 	}
-	return f.cfg.Effects.Run("follow/pledge", func() error {
+	return f.cfg.Effects.run("follow/pledge", func() error {
 		return f.memory.Update(func(s *LocalState) {
 			s.SystemID = term.system
 			s.Bind(term.ID, term.election.Nonce)
@@ -619,9 +619,9 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 		return f.cfg.Timing.Observe / 4, nil
 	case f.isWitness(): // it has no clients
 	case routine.OpenAccess:
-		err = f.cfg.Effects.Run("server/open-gate", func() error { return f.cfg.Postgres.OpenGate(ctx) })
+		err = f.cfg.Effects.run("server/open-gate", func() error { return f.cfg.Postgres.OpenGate(ctx) })
 	case routine.CloseAccess:
-		err = f.cfg.Effects.Run("server/close-gate", func() error { return f.cfg.Postgres.CloseGate(ctx) })
+		err = f.cfg.Effects.run("server/close-gate", func() error { return f.cfg.Postgres.CloseGate(ctx) })
 	}
 	lacksMemberLock := routine.Eligible && f.publisher.memberLock == nil
 	f.idle = err == nil && f.why == "" && !lacksMemberLock
@@ -649,7 +649,7 @@ func (f *follower) presetSync(ctx context.Context) {
 // markConsistent records that the clone has passed its minimum recovery point. The server may then
 // stream with its regular name and count toward the quorum.
 func (f *follower) markConsistent() error {
-	return f.cfg.Effects.Run("rejoin/past-floor", func() error {
+	return f.cfg.Effects.run("rejoin/past-floor", func() error {
 		return f.memory.Update(func(s *LocalState) {
 			s.Floor = pg.Position{}
 			s.FloorTerm = 0
@@ -816,7 +816,7 @@ func (f *follower) restartIsolated(ctx context.Context) error {
 func (f *follower) disableReplayDelay(ctx context.Context, up pg.Upstream, why string) error {
 	f.cfg.Logger.WarnContext(ctx, "commits are waiting for this replica; temporarily disabling its replay delay", "primary", up.Address(), "reason", why)
 	up.NoDelay = true
-	if err := f.cfg.Effects.Run("follow/replay", func() error { return f.cfg.Postgres.Follow(ctx, up) }); err != nil {
+	if err := f.cfg.Effects.run("follow/replay", func() error { return f.cfg.Postgres.Follow(ctx, up) }); err != nil {
 		return fmt.Errorf("could not disable the replay delay: %w", err)
 	}
 	f.replica.Replays()
@@ -825,7 +825,7 @@ func (f *follower) disableReplayDelay(ctx context.Context, up pg.Upstream, why s
 
 // restoreReplayDelay restores the replay delay.
 func (f *follower) restoreReplayDelay(ctx context.Context, up pg.Upstream) error {
-	if err := f.cfg.Effects.Run("follow/delay", func() error { return f.cfg.Postgres.Follow(ctx, up) }); err != nil {
+	if err := f.cfg.Effects.run("follow/delay", func() error { return f.cfg.Postgres.Follow(ctx, up) }); err != nil {
 		return fmt.Errorf("could not restore the replay delay: %w", err)
 	}
 	f.replica.Delay = follow.ReplayDelay{}

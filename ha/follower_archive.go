@@ -23,7 +23,7 @@ func (f *follower) catchUp(ctx context.Context, v observation, term followedTerm
 	stopProgress := f.reportCopy(ctx, v.records, v.server, v.data, plan.Why)
 	f.cfg.Logger.InfoContext(ctx, "catching up from the WAL archive", "from", own.String(), "upstream", plan.To.Upstream.Address())
 	fetching, end := f.whileTermLasts(ctx, term) // an election must not have to wait for the archive
-	err := f.cfg.Effects.Run("rejoin/catch-up", func() error { return f.cfg.Postgres.CatchUp(fetching, plan.To.Upstream) })
+	err := f.cfg.Effects.run("rejoin/catch-up", func() error { return f.cfg.Postgres.CatchUp(fetching, plan.To.Upstream) })
 	stopProgress()
 	if canceled := end(); canceled || ctx.Err() != nil {
 		return errors.Join(err, context.Cause(ctx))

@@ -78,7 +78,7 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 	var lease *lock.Lease
 	bounded, cancel := l.request(ctx, "creating the cluster records")
 	defer cancel()
-	err = l.cfg.Effects.Run("bootstrap/records", func() (err error) {
+	err = l.cfg.Effects.run("bootstrap/records", func() (err error) {
 		lease, err = l.locker.TryAcquireWith(bounded, l.keys.Leader(), []byte(l.cfg.Name), txn)
 		return err
 	})
@@ -119,7 +119,7 @@ func (l *leader) adoptData(ctx context.Context) (former pg.SyncSetting, err erro
 	if err != nil {
 		return former, err
 	}
-	if err := l.cfg.Effects.Run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {
+	if err := l.cfg.Effects.run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {
 		return former, fmt.Errorf("could not adopt the data directory: %w", err)
 	}
 	disk, err := l.cfg.Postgres.OnDisk(ctx)
@@ -145,7 +145,7 @@ func (l *leader) initData(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	if err := l.cfg.Effects.Run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {
+	if err := l.cfg.Effects.run("bootstrap/init", func() error { return l.cfg.Postgres.Init(ctx) }); err != nil {
 		err = fmt.Errorf("could not initialize the data directory: %w", err)
 		l.creating.Grow(err.Error(), l.cfg.Clock.Now(), l.cfg.Timing.Observe, maxBackoff*l.cfg.Timing.ElectionTimeout)
 		return err
@@ -247,7 +247,7 @@ func (l *leader) rebuildRecords(ctx context.Context, records Records) error {
 	p.Sign(l.cfg.Name, nonce, l.cfg.Wall().UTC().Format(time.RFC3339))
 	bounded, cancel := l.request(ctx, "rebuilding the records")
 	defer cancel()
-	err = l.cfg.Effects.Run("records/rebuild", func() error {
+	err = l.cfg.Effects.run("records/rebuild", func() error {
 		_, err := l.cfg.Store.Commit(bounded, p.Txn(l.keys))
 		return err
 	})

@@ -49,7 +49,7 @@ func (l *leader) mayRestartAfter(last stored.Term, election stored.FailoverState
 func (l *leader) resumeAfterShutdown(ctx context.Context, records Records) error {
 	bounded, cancel := timectx.With(ctx, l.cfg.Clock, 2*l.cfg.Timing.Request, "acquiring the leader lock")
 	defer cancel()
-	next, err := l.elector.Return(bounded, records)
+	next, err := l.elector.returnToOffice(bounded, records)
 	if err != nil {
 		return err
 	}

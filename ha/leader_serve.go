@@ -227,7 +227,7 @@ func (l *leader) noteQuorumStep(info QuorumStepInfo) {
 	if !info.Done && info.Step.Kind == quorum.WriteRecord && l.activeTerm != nil {
 		l.activeTerm.writeLease.Propose(info.Step.Record)
 	}
-	l.cfg.Effects.Mark("quorum/"+string(info.Step.Kind), info.Done)
+	l.cfg.Effects.mark("quorum/"+string(info.Step.Kind), info.Done)
 }
 
 // holdWidening is the tracker's holdWidening.
@@ -302,7 +302,7 @@ func nodesWithoutRecord(rec stored.Quorum, inForce pg.SyncSetting, primary Local
 
 // switchoverPending reports whether this node is the leader and a switchover was requested.
 func (l *leader) switchoverPending(records Records) bool {
-	return l.activeTerm != nil && !l.coordinator.Idle(records)
+	return l.activeTerm != nil && !l.coordinator.isIdle(records)
 }
 
 // switchOver runs one step of the coordinator if a switchover has been requested. It reports
@@ -321,7 +321,7 @@ func (l *leader) noSwitchoverDue(records Records) bool {
 	if records.Switchover.Value.ID != l.exitSwitchover || !records.SwitchoverState.Value.Open() {
 		l.exitSwitchover = ""
 	}
-	if !l.coordinator.Idle(records) {
+	if !l.coordinator.isIdle(records) {
 		return false
 	}
 	l.activeTerm.leaving = false

@@ -140,7 +140,7 @@ func (p *publisher) commit(ctx context.Context, effect string, txn dcs.Txn) erro
 	if effect == "" {
 		return write()
 	}
-	return p.cfg.Effects.Run(effect, write)
+	return p.cfg.Effects.run(effect, write)
 }
 
 // write commits a plan if it is due, and records that it was written.

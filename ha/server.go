@@ -86,7 +86,7 @@ var errStart = errors.New("could not start the server as a standby")
 // stop stops the server and records that none of its processes are left.
 func (s *server) stop(ctx context.Context, mode pg.StopMode) error {
 	s.clearUpstream()
-	err := s.cfg.Effects.Run("server/stop", func() error { return s.cfg.Postgres.Stop(ctx, mode) })
+	err := s.cfg.Effects.run("server/stop", func() error { return s.cfg.Postgres.Stop(ctx, mode) })
 	if err != nil {
 		return fmt.Errorf("could not stop the server (%s): %w", mode, err)
 	}
@@ -131,7 +131,7 @@ func (s *server) stopForCopy(ctx context.Context) error {
 func (s *server) shutDown(ctx context.Context, limit time.Duration, effect string, call func(context.Context) error) error {
 	ctx, cancel := s.whileWorking(ctx, limit, "fast shutdown")
 	defer cancel()
-	return s.cfg.Effects.Run(effect, func() error {
+	return s.cfg.Effects.run(effect, func() error {
 		ctx, end := s.supervise(ctx, stepShutdown)
 		defer end()
 		return call(ctx)
@@ -183,7 +183,7 @@ func (s *server) startStandby(ctx context.Context, up pg.Upstream) error {
 	ctx, cancel := timectx.With(ctx, s.cfg.Clock, s.cfg.Timing.ElectionTimeout, "standby startup")
 	defer cancel()
 	s.noteStart(pg.RoleStandby)
-	err := s.cfg.Effects.Run("server/start-standby", func() error { return s.cfg.Postgres.StartStandby(ctx, up) })
+	err := s.cfg.Effects.run("server/start-standby", func() error { return s.cfg.Postgres.StartStandby(ctx, up) })
 	if err != nil {
 		err = fmt.Errorf("%w: %w", errStart, err)
 	}
@@ -209,7 +209,7 @@ func (s *server) deleteOldData(ctx context.Context) error {
 	if err := safeguard.Check(safeguard.DeleteSuperseded, safeguard.Facts{State: s.memory.State()}); err != nil {
 		return err
 	}
-	if err := s.cfg.Effects.Run("rejoin/give-up", func() error { return s.cfg.Postgres.GiveUp(ctx) }); err != nil {
+	if err := s.cfg.Effects.run("rejoin/give-up", func() error { return s.cfg.Postgres.GiveUp(ctx) }); err != nil {
 		return fmt.Errorf("could not delete the old data directory: %w", err)
 	}
 	s.cfg.Logger.InfoContext(ctx, "deleting the old data directory")

@@ -204,7 +204,7 @@ func (s *standbyCluster) commit(ctx context.Context, effect string, txn dcs.Txn)
 	txn.If = append(txn.If, s.lease.Guard())
 	ctx, cancel := s.request(ctx, "writing "+effect)
 	defer cancel()
-	return s.cfg.Effects.Run("standby/"+effect, func() error {
+	return s.cfg.Effects.run("standby/"+effect, func() error {
 		sent := s.cfg.Clock.Now()
 		rev, err := s.cfg.Store.Commit(ctx, txn)
 		if err != nil {
@@ -282,7 +282,7 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 	}
 	bounded, cancel := s.request(ctx, "creating the cluster records")
 	defer cancel()
-	err = s.cfg.Effects.Run("standby/found", func() error {
+	err = s.cfg.Effects.run("standby/found", func() error {
 		_, err := s.cfg.Store.Commit(bounded, txn)
 		return err
 	})

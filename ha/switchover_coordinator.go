@@ -202,8 +202,8 @@ func (c *SwitchoverCoordinator) Close() {
 	}
 }
 
-// Idle reports whether the leader has nothing to do because no switchover is open or due.
-func (c *SwitchoverCoordinator) Idle(now Records) bool {
+// isIdle reports whether the leader has nothing to do because no switchover is open or due.
+func (c *SwitchoverCoordinator) isIdle(now Records) bool {
 	if now.SwitchoverErr != nil {
 		return false
 	}
@@ -238,7 +238,7 @@ type switchoverStep struct {
 }
 
 func (c *SwitchoverCoordinator) step(ctx context.Context, seen SwitchoverSeen) (SwitchoverOutcome, error) {
-	if c.Idle(seen.Records) {
+	if c.isIdle(seen.Records) {
 		c.drain = drain.Drain{}
 		return SwitchoverOutcome{Plan: switchover.Plan{Action: switchover.Idle}}, nil
 	}
@@ -391,7 +391,7 @@ func historySizeProblem(now Records) string {
 
 // write advances both switchover records, conditional on the leader lock.
 func (c *SwitchoverCoordinator) write(ctx context.Context, seen SwitchoverSeen, effect string, phase record.SwitchoverPhase, next stored.Switchover) error {
-	err := c.cfg.Effects.Run(effect, func() error {
+	err := c.cfg.Effects.run(effect, func() error {
 		return c.commit(ctx, seen, c.records(seen.Records, phase, next))
 	})
 	if err != nil {
@@ -537,7 +537,7 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 	// The promised term is saved before the transaction is sent. If the response were lost, this
 	// node would otherwise restart its server in the old term while the handover could still be
 	// applied.
-	err = c.cfg.Effects.Run("switchover/pledge", func() error {
+	err = c.cfg.Effects.run("switchover/pledge", func() error {
 		return c.cfg.Memory.Update(func(s *localstate.LocalState) {
 			s.BindOwn(next.state.ID, next.state.Nonce, seen.Office.Term)
 		})
@@ -546,7 +546,7 @@ func (c *SwitchoverCoordinator) handOver(ctx context.Context, seen SwitchoverSee
 		return false, err
 	}
 	for try := 1; ; try++ {
-		err = c.cfg.Effects.Run("switchover/commit", func() error { return c.commit(ctx, seen, next.txn) })
+		err = c.cfg.Effects.run("switchover/commit", func() error { return c.commit(ctx, seen, next.txn) })
 		isRetryable := err != nil && !errors.Is(err, dcs.ErrConflict)
 		if !isRetryable || try == handOverTries || bounded.Err() != nil {
 			break
@@ -595,7 +595,7 @@ func (c *SwitchoverCoordinator) yield(ctx context.Context, seen SwitchoverSeen, 
 	progress := func() uint64 { return c.cfg.Postgres.Work().Counter() }
 	ctx, cancel = timectx.WhileAdvancing(ctx, c.cfg.Clock, max(t.ElectionTimeout, left), "the primary's shutdown", progress)
 	defer cancel()
-	err = c.cfg.Effects.Run("switchover/yield", func() error {
+	err = c.cfg.Effects.run("switchover/yield", func() error {
 		ctx, done := c.onShutdown(ctx)
 		defer done()
 		end, err = c.cfg.Postgres.Yield(ctx, asked.Target.String())
@@ -741,7 +741,7 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 		Winner:     recorded.Primary,
 		Reason:     "a switchover was rolled back",
 	}
-	err = c.cfg.Effects.Run("switchover/pledge-own", func() error {
+	err = c.cfg.Effects.run("switchover/pledge-own", func() error {
 		return c.cfg.Memory.Update(func(s *localstate.LocalState) { s.BindOwn(state.ID, state.Nonce, seen.Office.Term) })
 	})
 	if err != nil {
@@ -762,7 +762,7 @@ func (c *SwitchoverCoordinator) rollBack(ctx context.Context, seen SwitchoverSee
 	back := newTermTxn(c.cfg.Keys, now, state, recorded, now.Began(term))
 	txn.If = append(txn.If, back.If...)
 	txn.Then = append(txn.Then, back.Then...)
-	if err := c.cfg.Effects.Run("switchover/roll-back", func() error { return c.commit(ctx, seen, txn) }); err != nil {
+	if err := c.cfg.Effects.run("switchover/roll-back", func() error { return c.commit(ctx, seen, txn) }); err != nil {
 		return nil, err
 	}
 	c.report(ctx, record.SwitchoverFailed, asked)

@@ -23,8 +23,8 @@ import (
 // client, and nothing is written.
 type ConfigRules func(now record.Config, body []byte, replace bool) (map[string]json.RawMessage, error)
 
-// MergeConfig is a ConfigRules function that accepts any key. It merges objects recursively.
-func MergeConfig(now record.Config, body []byte, replace bool) (map[string]json.RawMessage, error) {
+// mergeConfig is a ConfigRules function that accepts any key. It merges objects recursively.
+func mergeConfig(now record.Config, body []byte, replace bool) (map[string]json.RawMessage, error) {
 	var change map[string]json.RawMessage
 	if err := json.Unmarshal(body, &change); err != nil {
 		return nil, fmt.Errorf("invalid JSON: %w", err)
@@ -66,7 +66,7 @@ const configTimeout = 20 * time.Second
 func (h *Handler) writeConfig(replace bool) http.HandlerFunc {
 	rules := h.cfg.ConfigRules
 	if rules == nil {
-		rules = MergeConfig
+		rules = mergeConfig
 	}
 	execute := func(ctx context.Context, o httpcommand.Request, mayChangeAccess bool) (httpcommand.Result, error) {
 		body, err := readConfigBody(o.Body)

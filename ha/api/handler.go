@@ -71,7 +71,8 @@ type HandlerConfig struct {
 	// CheckReload returns an error if a reload would fail, for example because the file is invalid.
 	// If it is nil, reloads are not checked in advance.
 	CheckReload func() error
-	// ConfigRules validates changes to the cluster configuration. The default is MergeConfig.
+	// ConfigRules validates changes to the cluster configuration. By default, a PATCH merges any keys
+	// into the configuration, and a PUT replaces it.
 	ConfigRules ConfigRules
 	// Metrics serves GET /metrics, protected by Credentials; see package ha/metrics. If it is nil,
 	// the endpoint does not exist.

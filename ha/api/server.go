@@ -139,9 +139,9 @@ func (s *Server) Serve(handler *Handler) error {
 
 var errOtherCredentials = errors.New("serve: Handler and Server must have the same Credentials")
 
-// Replace directs all later requests to another Handler, and closes the previous one. Clients stay
+// replaceHandler directs all later requests to another Handler, and closes the previous one. Clients stay
 // connected, so they do not mistake a restart of the node for the death of its agent.
-func (s *Server) Replace(handler *Handler) error {
+func (s *Server) replaceHandler(handler *Handler) error {
 	if handler.cfg.Credentials != s.credentials {
 		return errOtherCredentials
 	}

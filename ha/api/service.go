@@ -180,7 +180,7 @@ func (s *Service) Serve(node Node, extensions ...func(*HandlerConfig) error) err
 	s.handler = handler
 	s.mu.Unlock()
 	if previous != nil {
-		return s.server.Replace(handler)
+		return s.server.replaceHandler(handler)
 	}
 	s.serving.Go(func() {
 		if err := s.server.Serve(handler); err != nil {

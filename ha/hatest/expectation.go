@@ -68,33 +68,33 @@ import (
 //
 //	writes 5s           the longest permitted interval without an acknowledged commit
 type Expectation struct {
-	At              time.Duration // zero means the end of the run, unless an interval is set
-	From, Until, By time.Duration // an interval: must hold throughout From..Until, or at least once in From..By
-	What            string
-	Of              string // the node to check; empty for the cluster
-	Want            string
+	at              time.Duration // zero means the end of the run, unless an interval is set
+	from, until, by time.Duration // an interval: must hold throughout From..Until, or at least once in From..By
+	what            string
+	of              string // the node to check; empty for the cluster
+	want            string
 }
 
 // span reports whether the expectation applies to an interval.
-func (e Expectation) span() bool { return e.Until > 0 || e.By > 0 }
+func (e Expectation) span() bool { return e.until > 0 || e.by > 0 }
 
 // String returns the expectation as a line of a plan.
 func (e Expectation) String() string {
 	var b strings.Builder
 	b.WriteString("expect ")
 	switch {
-	case e.At > 0:
-		fmt.Fprintf(&b, "at %s ", e.At)
-	case e.Until > 0:
-		fmt.Fprintf(&b, "from %s until %s ", e.From, e.Until)
-	case e.By > 0:
-		fmt.Fprintf(&b, "from %s by %s ", e.From, e.By)
+	case e.at > 0:
+		fmt.Fprintf(&b, "at %s ", e.at)
+	case e.until > 0:
+		fmt.Fprintf(&b, "from %s until %s ", e.from, e.until)
+	case e.by > 0:
+		fmt.Fprintf(&b, "from %s by %s ", e.from, e.by)
 	}
-	b.WriteString(e.What + " ")
-	if e.Of != "" {
-		b.WriteString(e.Of + " ")
+	b.WriteString(e.what + " ")
+	if e.of != "" {
+		b.WriteString(e.of + " ")
 	}
-	return b.String() + e.Want
+	return b.String() + e.want
 }
 
 // comparison selects how an observed value is compared with the expected one.
@@ -203,23 +203,23 @@ func parseExpectation(line []string) (Expectation, error) {
 		switch r.Words[0] {
 		case "at":
 			r.Word()
-			e.At = r.Duration()
+			e.at = r.Duration()
 		case "from":
 			r.Word()
 			e.readSpan(r)
 		}
 	}
-	e.What = r.Word()
-	probe, known := probes[e.What]
+	e.what = r.Word()
+	probe, known := probes[e.what]
 	if r.Err == nil && !known {
-		return e, fmt.Errorf("unknown expectation %q", e.What)
+		return e, fmt.Errorf("unknown expectation %q", e.what)
 	}
 	if probe.of {
-		e.Of = r.Word()
+		e.of = r.Word()
 	}
-	e.Want = r.Word()
+	e.want = r.Word()
 	if probe.comparison == text {
-		e.Want, r.Words = strings.Join(append([]string{e.Want}, r.Words...), " "), nil
+		e.want, r.Words = strings.Join(append([]string{e.want}, r.Words...), " "), nil
 	}
 	if err := r.End(); err != nil {
 		return e, err
@@ -229,16 +229,16 @@ func parseExpectation(line []string) (Expectation, error) {
 
 // readSpan parses the interval after "from".
 func (e *Expectation) readSpan(r *simworld.PlanLine) {
-	e.From = r.Duration()
-	end := &e.Until
+	e.from = r.Duration()
+	end := &e.until
 	switch how := r.Word(); how {
 	case "until":
 	case "by":
-		end = &e.By
+		end = &e.by
 	default:
 		r.Fail(fmt.Errorf("expected \"until\" or \"by\", not %q", how))
 	}
-	if *end = r.Duration(); *end <= e.From {
+	if *end = r.Duration(); *end <= e.from {
 		r.Fail(errors.New("an interval must end after it starts"))
 	}
 }
@@ -246,12 +246,12 @@ func (e *Expectation) readSpan(r *simworld.PlanLine) {
 // check rejects expectations that are malformed or could never fail.
 func (e Expectation) check(what probe) error {
 	switch {
-	case e.What == "writes" && (e.At > 0 || e.span()):
+	case e.what == "writes" && (e.at > 0 || e.span()):
 		return errors.New("\"writes\" applies to the whole run and cannot have a time")
-	case what.counter && e.By > 0:
+	case what.counter && e.by > 0:
 		return errors.New("counters require \"until\" instead of \"by\"")
 	case what.comparison == duration:
-		_, err := time.ParseDuration(e.Want)
+		_, err := time.ParseDuration(e.want)
 		return err
 	case what.comparison == amount:
 		_, _, err := e.bounds()
@@ -262,13 +262,13 @@ func (e Expectation) check(what probe) error {
 
 // bounds returns the lower and upper bound of a numeric expectation. A bound of -1 means unlimited.
 func (e Expectation) bounds() (least, most int, err error) {
-	digits := strings.TrimRight(e.Want, "+-")
+	digits := strings.TrimRight(e.want, "+-")
 	n, err := strconv.ParseUint(digits, 10, 31)
 	if err != nil {
 		return 0, 0, err
 	}
 	least, most = int(n), int(n)
-	switch e.Want[len(digits):] {
+	switch e.want[len(digits):] {
 	case "":
 	case "+":
 		if most = -1; least == 0 {
@@ -277,37 +277,37 @@ func (e Expectation) bounds() (least, most int, err error) {
 	case "-":
 		least = -1
 	default:
-		return 0, 0, fmt.Errorf("expected a number with an optional + or - suffix, not %q", e.Want)
+		return 0, 0, fmt.Errorf("expected a number with an optional + or - suffix, not %q", e.want)
 	}
 	return least, most, nil
 }
 
 // met reports whether an observed value satisfies the expectation.
 func (e Expectation) met(got string) bool {
-	switch probes[e.What].comparison {
+	switch probes[e.what].comparison {
 	case amount:
 		n, err := strconv.Atoi(got)
 		least, most, _ := e.bounds()
 		return err == nil && n >= least && (most < 0 || n <= most)
 	case duration:
 		is, err := time.ParseDuration(got)
-		limit, _ := time.ParseDuration(e.Want)
+		limit, _ := time.ParseDuration(e.want)
 		return err == nil && is <= limit
 	case text:
-		return strings.Contains(got, e.Want)
+		return strings.Contains(got, e.want)
 	case names:
-		if node, with := strings.CutPrefix(e.Want, "+"); with {
+		if node, with := strings.CutPrefix(e.want, "+"); with {
 			return slices.Contains(strings.Split(got, ","), node)
 		}
-		if node, without := strings.CutPrefix(e.Want, "-"); without {
+		if node, without := strings.CutPrefix(e.want, "-"); without {
 			return !slices.Contains(strings.Split(got, ","), node)
 		}
 	case word:
-		if other, is := strings.CutPrefix(e.Want, "!"); is {
+		if other, is := strings.CutPrefix(e.want, "!"); is {
 			return got != other
 		}
 	}
-	return got == e.Want
+	return got == e.want
 }
 
 // watched is an expectation whose interval has started.
@@ -321,19 +321,19 @@ func (s *simulation) expectAt() {
 	for n, e := range s.plan.Expect {
 		id := newDigest().Str("expect").Num(uint64(n))
 		switch {
-		case e.At > 0:
-			s.world.After(e.At, id, nil, func() { s.expect(e) })
+		case e.at > 0:
+			s.world.After(e.at, id, nil, func() { s.expect(e) })
 		case e.span():
 			w := &watched{Expectation: e}
-			s.world.After(e.From, id, nil, func() { s.watch(w) })
-			s.world.After(max(e.Until, e.By), id.Str("end"), nil, func() { s.endWatch(w) })
+			s.world.After(e.from, id, nil, func() { s.watch(w) })
+			s.world.After(max(e.until, e.by), id.Str("end"), nil, func() { s.endWatch(w) })
 		}
 	}
 }
 
 // watch starts checking an expectation at the start of its interval.
 func (s *simulation) watch(w *watched) {
-	if probes[w.What].counter {
+	if probes[w.what].counter {
 		w.before, _ = strconv.Atoi(s.observe(w.Expectation))
 	}
 	s.spans = append(s.spans, w)
@@ -344,15 +344,15 @@ func (s *simulation) watch(w *watched) {
 // decided.
 func (s *simulation) watchAll() {
 	s.spans = slices.DeleteFunc(s.spans, func(w *watched) bool {
-		if probes[w.What].counter {
+		if probes[w.what].counter {
 			return false
 		}
 		got := s.observe(w.Expectation)
 		met := w.met(got)
-		if !met && w.Until > 0 {
+		if !met && w.until > 0 {
 			s.unmet(w.Expectation, got)
 		}
-		return met == (w.By > 0)
+		return met == (w.by > 0)
 	})
 }
 
@@ -365,9 +365,9 @@ func (s *simulation) endWatch(w *watched) {
 	s.spans = slices.Delete(s.spans, n, n+1)
 	got := s.observe(w.Expectation)
 	switch {
-	case w.By > 0:
+	case w.by > 0:
 		s.unmet(w.Expectation, got)
-	case probes[w.What].counter:
+	case probes[w.what].counter:
 		after, _ := strconv.Atoi(got)
 		if got = strconv.Itoa(after - w.before); !w.met(got) {
 			s.unmet(w.Expectation, got)
@@ -378,7 +378,7 @@ func (s *simulation) endWatch(w *watched) {
 // expectInTheEnd checks the expectations that have no time or interval.
 func (s *simulation) expectInTheEnd() {
 	for _, e := range s.plan.Expect {
-		if e.At == 0 && !e.span() {
+		if e.at == 0 && !e.span() {
 			s.expect(e)
 		}
 	}
@@ -386,7 +386,7 @@ func (s *simulation) expectInTheEnd() {
 
 func (s *simulation) expect(e Expectation) {
 	if got := s.observe(e); !e.met(got) {
-		if e.What == "writes" {
+		if e.what == "writes" {
 			got += ", until " + s.oracle.outageEnd.String()
 		}
 		s.unmet(e, got)
@@ -401,7 +401,7 @@ func (s *simulation) unmet(e Expectation, got string) {
 }
 
 func (s *simulation) observe(e Expectation) string {
-	return cmp.Or(probes[e.What].got(s, e.Of), "nobody")
+	return cmp.Or(probes[e.what].got(s, e.of), "nobody")
 }
 
 // unlessSuspended returns "suspended" if the server of a node is suspended, and otherwise returns

@@ -10,38 +10,38 @@ import (
 
 // Contrary returns an expectation that fails whenever e is met.
 func (e Expectation) Contrary() Expectation {
-	what := probes[e.What]
+	what := probes[e.what]
 	if e.span() && what.comparison != text && !what.counter { // the negation of "always" is "at some time not"
-		e.Until, e.By = e.By, e.Until
+		e.until, e.by = e.by, e.until
 	}
 	switch what.comparison {
 	case amount:
 		least, most, _ := e.bounds()
 		switch {
 		case most < 0:
-			e.Want = strconv.Itoa(least-1) + "-"
+			e.want = strconv.Itoa(least-1) + "-"
 		default:
-			e.Want = strconv.Itoa(most+1) + "+"
+			e.want = strconv.Itoa(most+1) + "+"
 		}
 	case duration:
-		e.Want = "1ns"
+		e.want = "1ns"
 	case names:
-		switch e.Want[0] {
+		switch e.want[0] {
 		case '+':
-			e.Want = "-" + e.Want[1:]
+			e.want = "-" + e.want[1:]
 		case '-':
-			e.Want = "+" + e.Want[1:]
+			e.want = "+" + e.want[1:]
 		default:
-			e.Want += ",nobody"
+			e.want += ",nobody"
 		}
 	case word:
-		if other, is := strings.CutPrefix(e.Want, "!"); is {
-			e.Want = other
+		if other, is := strings.CutPrefix(e.want, "!"); is {
+			e.want = other
 		} else {
-			e.Want = "!" + e.Want
+			e.want = "!" + e.want
 		}
 	case text:
-		e.Want = fmt.Sprintf("not(%s)", e.Want)
+		e.want = fmt.Sprintf("not(%s)", e.want)
 	}
 	return e
 }

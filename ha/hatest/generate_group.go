@@ -122,7 +122,7 @@ func drawStabilityTest(p *Plan, r *rand.Rand) {
 		}
 	}
 	p.Expect = []Expectation{
-		{What: "failovers", Want: strconv.Itoa(0)},
-		{What: "writes", Want: fmt.Sprint(quiet)},
+		{what: "failovers", want: strconv.Itoa(0)},
+		{what: "writes", want: fmt.Sprint(quiet)},
 	}
 }

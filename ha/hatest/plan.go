@@ -262,11 +262,11 @@ func ParsePlan(text string) (Plan, error) {
 		}
 	}
 	for _, e := range p.Expect {
-		if max(e.At, e.Until, e.By) > p.Length {
+		if max(e.at, e.until, e.by) > p.Length {
 			return Plan{}, fmt.Errorf("plan: %q extends beyond the plan's length of %s", e, p.Length)
 		}
-		if e.Of != "" && !slices.Contains(p.nodeNames(), e.Of) {
-			return Plan{}, fmt.Errorf("plan: %q: unknown node %q", e, e.Of)
+		if e.of != "" && !slices.Contains(p.nodeNames(), e.of) {
+			return Plan{}, fmt.Errorf("plan: %q: unknown node %q", e, e.of)
 		}
 	}
 	return p, p.checkNames()
