@@ -7,7 +7,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/departure"
 	"github.com/pghad/pghad/ha/internal/drain"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )

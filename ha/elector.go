@@ -221,7 +221,7 @@ func (e *Elector) Reconfigure(s ElectorSettings) {
 // records and call Step again.
 func (e *Elector) Step(ctx context.Context, now Records) (Outcome, error) {
 	view := e.view(now)
-	view.Started = view.Phase == election.PhaseFencing && e.hasStartedSinceVote(ctx, view.Votes)
+	view.MustVoteAgain = view.Phase == election.PhaseFencing && e.hasStartedSinceVote(ctx, view.Votes)
 	plan := election.Decide(view)
 	out := Outcome{Plan: plan}
 	var err error
@@ -306,14 +306,14 @@ func (e *Elector) view(now Records) election.View {
 		e.since = e.cfg.Clock.Now()
 		e.sinceWall = e.cfg.Wall()
 	}
-	view.Quiet = clk.Sub(e.unchangedSince)
+	view.TimeSinceLastChange = clk.Sub(e.unchangedSince)
 	view.Self = e.self()
-	view.Pledge = local.Pledge
-	view.Overdue = e.cfg.Clock.Since(e.since)
+	view.PromisedTerm = local.Pledge
+	view.TimeInPhase = e.cfg.Clock.Since(e.since)
 	view.TTL = e.cfg.Timing.TTL
 	view.MaxLag = e.cfg.MaxLag
 	if local.PledgeOwn && !local.Bars(state.ID, state.Nonce) {
-		view.Pledge = min(local.Pledge, state.ID)
+		view.PromisedTerm = min(local.Pledge, state.ID)
 	}
 	if e.node.promised != nil {
 		view.Promised = e.node.promised()
@@ -323,18 +323,18 @@ func (e *Elector) view(now Records) election.View {
 		view.Refused = e.cfg.Refuse(now.Summary())
 	}
 	pause := election.PauseAfter(view.Failed, e.cfg.Timing.Observe)
-	view.Pause = pause - view.Overdue
+	view.Pause = pause - view.TimeInPhase
 	view.PauseUntil = e.sinceWall.Add(pause)
 	if e.coordinatorLock != nil {
 		if e.coordinatorLock.Check() != nil {
 			leasing.LeaseOf(e.coordinatorLock).Discard()
 			e.coordinatorLock = nil
 		} else {
-			view.ManagerIsMe = now.EpochManager.Created == e.coordinatorLock.Token()
+			view.IsCoordinator = now.EpochManager.Created == e.coordinatorLock.Token()
 		}
 	}
 	if e.coordinatorLock == nil && e.isReleasedLock(now.EpochManager, now) {
-		view.Manager = ""
+		view.Coordinator = ""
 	}
 	return view
 }

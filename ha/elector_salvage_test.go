@@ -91,7 +91,7 @@ func TestSalvageRestartsTheDeadline(t *testing.T) {
 	overdueAt := func(lsn uint64) time.Duration {
 		mock.Add(time.Minute)
 		now.Members[0].Value.XlogLSN = lsn
-		return e.view(now).Overdue
+		return e.view(now).TimeInPhase
 	}
 	require.Zero(t, overdueAt(100))
 	require.Zero(t, overdueAt(200))

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/follow"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"

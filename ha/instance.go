@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/role"
+	decide "github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/pg"
 )
@@ -93,7 +94,7 @@ type Instance struct {
 
 // instanceStep is one iteration of the caller's loop.
 type instanceStep struct {
-	plan   role.Plan
+	plan   decide.Plan
 	seen   observation
 	urgent bool
 

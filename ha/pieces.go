@@ -62,29 +62,20 @@ var ErrClosed = lock.ErrClosed
 type PostgresController = pg.Controller
 
 // Timing contains the intervals and timeouts of a node. All nodes of a cluster should use the same
-// values. A zero field selects the default. The method Defaults fills those in, and Validate checks
+// values. A zero field selects the default in parentheses.
+// The method Defaults fills those in, and Validate checks
 // that the values fit together. MaxDrift is a fraction, and the other fields are durations:
 //
-//	TTL              the lifetime of a lock that is not renewed
-//	RenewEvery       the interval between renewals
-//	Margin           the time before the expiry at which a primary is stopped
-//	Observe          the longest interval between two observations
-//	Request          the timeout of a request to the store or the server
-//	RemovalDelay     how long a member may be down before it leaves the quorum
-//	ElectionTimeout  how long an election waits for votes
-//	Silence          how long a primary may be silent before a fast failover; negative disables it
-//	MaxDrift         the largest relative difference between the rates of two clocks
+//	TTL              the lifetime of a lock that is not renewed (10 s)
+//	RenewEvery       the interval between renewals (3 s)
+//	Margin           the time before the expiry at which a primary is stopped (2 s)
+//	Observe          the longest interval between two observations (1 s)
+//	Request          the timeout of a request to the store or the server (2 s)
+//	RemovalDelay     how long a member may be down before it leaves the quorum (5 s)
+//	ElectionTimeout  how long an election waits for votes (10 s)
+//	Silence          how long a primary may be silent before a fast failover; negative disables it (1 s)
+//	MaxDrift         the largest relative difference between the rates of two clocks (0.01)
 type Timing = timing.Timing
 
-// Default values that Timing.Defaults applies.
-const (
-	DefaultTTL             = timing.DefaultTTL             // 10 s
-	DefaultRenewEvery      = timing.DefaultRenewEvery      // 3 s
-	DefaultMargin          = timing.DefaultMargin          // 2 s
-	DefaultObserve         = timing.DefaultObserve         // 1 s
-	DefaultRequest         = timing.DefaultRequest         // 2 s
-	DefaultRemovalDelay    = timing.DefaultRemovalDelay    // 5 s
-	DefaultElectionTimeout = timing.DefaultElectionTimeout // 10 s
-	DefaultSilence         = timing.DefaultSilence         // 1 s
-	DefaultMaxDrift        = timing.DefaultMaxDrift        // 1 %
-)
+// DefaultTTL is the default of Timing.TTL, 10 s.
+const DefaultTTL = timing.DefaultTTL

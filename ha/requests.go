@@ -11,7 +11,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/drain"
 	"github.com/pghad/pghad/ha/internal/requests"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/pg"
 )
 

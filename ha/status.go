@@ -12,7 +12,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/writelease"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"

@@ -14,7 +14,7 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/reach"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )

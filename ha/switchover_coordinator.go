@@ -337,31 +337,31 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		elapsed = min(drainStart.Sub(c.since), prepare) // the drain has its own timeout
 	}
 	view := switchover.View{
-		Self:        now.Quorum.Value.Primary,
-		Term:        seen.Office.Term,
-		Timeline:    seen.Office.Timeline,
-		Recorded:    now.Quorum.Value.Config,
-		Phase:       switchover.Phase(mark.phase),
-		Request:     requested(asked),
-		Now:         c.cfg.Wall(),
-		Accepted:    asked.Term,
-		Target:      asked.Target,
-		Next:        asked.Next,
-		Candidates:  clusterstate.Candidates(now, seen.Server),
-		LocalSlots:  seen.Server.Logical.LocalSlots(),
-		Maintenance: seen.Maintenance,
-		Busy:        cmp.Or(seen.Busy, c.quorumProblem(), historySizeProblem(now)),
-		Prepared:    c.prepared(elapsed < prepare/2),
-		Trouble:     c.trouble,
-		Speed:       c.walRate.speed,
-		Elapsed:     elapsed,
-		Prepare:     prepare,
+		Self:                  now.Quorum.Value.Primary,
+		Term:                  seen.Office.Term,
+		Timeline:              seen.Office.Timeline,
+		Recorded:              now.Quorum.Value.Config,
+		Phase:                 switchover.Phase(mark.phase),
+		Request:               requested(asked),
+		Now:                   c.cfg.Wall(),
+		Accepted:              asked.Term,
+		Target:                asked.Target,
+		TargetTerm:            asked.Next,
+		Candidates:            clusterstate.Candidates(now, seen.Server),
+		LocalSlots:            seen.Server.Logical.LocalSlots(),
+		Maintenance:           seen.Maintenance,
+		Busy:                  cmp.Or(seen.Busy, c.quorumProblem(), historySizeProblem(now)),
+		CheckpointHasFinished: c.prepared(elapsed < prepare/2),
+		HandoverFailure:       c.trouble,
+		Speed:                 c.walRate.speed,
+		Elapsed:               elapsed,
+		Prepare:               prepare,
 	}
 	if term, found := now.History.Value.Find(seen.Office.Term); found && term.Cause == stored.CauseFailover {
 		view.Lossless = term.Loss == nil
 	}
 	if now.SwitchoverErr != nil {
-		view.Garbled = now.SwitchoverErr.Error()
+		view.RecordsProblem = now.SwitchoverErr.Error()
 	}
 	return view
 }

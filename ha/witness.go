@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/pg"
 )
 

@@ -152,12 +152,12 @@ func previewFailover(now stored.Cluster, req FailoverRequest) (FailoverPreview, 
 	// An elected winner that never takes over can be replaced only by the nodes in the quorum
 	// record, and all of those may be gone. An operator may therefore override a winner that is not
 	// running.
-	winnerRuns := state.Phase == stored.PhaseWon && slices.Contains(view.There, state.Winner)
+	winnerRuns := state.Phase == stored.PhaseWon && slices.Contains(view.RunningNodes, state.Winner)
 	candidate, ok := unrecorded(now, req.Candidate)
 	if !ok && req.WithoutVote && state.Open() {
 		candidate, ok = nonVoter(now, req.Candidate, p.Known)
 	}
-	if ok && !winnerRuns && view.LettingGo == "" {
+	if ok && !winnerRuns && view.FormerLockHolder == "" {
 		p.Unrecorded = true
 		for _, other := range clusterstate.Unrecorded(now) {
 			p.Known[other.Member] = other.Position

@@ -50,7 +50,7 @@ func TestPromoteCluster(t *testing.T) {
 	require.Equal(t, term.ID, now.Failover.Value.ID)
 	require.Greater(t, term.Timeline, now.Timeline.Value+1, "the source cluster may use the next timelines")
 	require.False(t, now.Leader.Held(), "the primary must be elected")
-	require.True(t, clusterstate.Election(now).Founding, "all running nodes must vote")
+	require.True(t, clusterstate.Election(now).FollowsClusterPromotion, "all running nodes must vote")
 
 	require.NoError(t, o.PromoteCluster(t.Context(), admin.PromotionRequest{By: "me"}), "a second call must have no effect")
 	require.Equal(t, now.Quorum.Value, d.Records().Quorum.Value)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/timing"
 )
 
 // drawFastFailover varies the silence timeout (Timing.Silence), which controls fast failover. It
@@ -14,7 +15,7 @@ import (
 func drawFastFailover(p *Plan, r *rand.Rand) {
 	draw := func(t *ha.Timing, off int) {
 		most := t.TTL / 2
-		t.Silence = pick(r, min(ha.DefaultSilence, t.TTL/4), logUniform(r, most/8, most))
+		t.Silence = pick(r, min(timing.DefaultSilence, t.TTL/4), logUniform(r, most/8, most))
 		if r.IntN(off) == 0 {
 			t.Silence = -1
 		}
@@ -41,7 +42,7 @@ func drawFastFailover(p *Plan, r *rand.Rand) {
 // timeout.
 func briefSilence(p *Plan, r *rand.Rand, at time.Duration) Incident {
 	whose := target(p, r)
-	lasts := logUniform(r, max(p.Timing.Silence, ha.DefaultSilence)/5, 4*max(p.Timing.Silence, ha.DefaultSilence))
+	lasts := logUniform(r, max(p.Timing.Silence, timing.DefaultSilence)/5, 4*max(p.Timing.Silence, timing.DefaultSilence))
 	i := pick(r,
 		Incident{Verb: "isolate", Args: []string{whose}},
 		Incident{Verb: "part", Args: []string{"leader", replica(p, r)}},

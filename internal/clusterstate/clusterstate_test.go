@@ -68,7 +68,7 @@ func TestReadingElection(t *testing.T) {
 	}
 	r.Votes = []stored.HeldVote{{ID: 3, Nonce: "n", Member: b, HasPosition: true, MayWin: true}, {ID: 3, Nonce: "m", Member: a}}
 	view := r.Election()
-	require.Equal(t, time.Minute, view.Overdue)
+	require.Equal(t, time.Minute, view.TimeInPhase)
 	require.Equal(t, time.Second, view.Deadline)
 	require.Equal(t, uint64(5), view.MaxLag)
 	require.Len(t, view.Votes, 1, "votes of another election must not count")

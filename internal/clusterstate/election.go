@@ -21,33 +21,33 @@ const DefaultMaxLag = 1 << 20
 func Election(now stored.Cluster) election.View {
 	state := now.Failover.Value
 	view := election.View{
-		Recorded:      now.Quorum.Value.Config,
-		LeaderPresent: now.Leader.Held(),
-		Deposable:     now.Quorum.Value.Deposable && !now.Maintenance.On(),
-		LettingGo:     now.LeaderTwin.Holder,
-		ID:            state.ID,
-		Phase:         election.Phase(state.Phase),
-		Electorate:    state.Electorate,
-		Winner:        state.Winner,
-		Votes:         Votes(now),
-		Changed:       state.Handover == nil && state.QuorumRevision != uint64(now.Quorum.Revision),
-		Handover:      state.Handover != nil,
-		Stalled:       state.Cause == string(election.CodeStalled),
-		HighestPledge: now.HighestPledge(),
-		Manager:       now.EpochManager.Holder,
-		Deadline:      time.Duration(state.Deadline),
-		Failed:        len(now.History.Value.Unpromoted()),
-		Present:       now.Alive,
-		Published:     now.PublishedBy(now.Quorum.Value.Primary),
+		Recorded:             now.Quorum.Value.Config,
+		LeaderPresent:        now.Leader.Held(),
+		LeaderHasWaivedLease: now.Quorum.Value.Deposable && !now.Maintenance.On(),
+		FormerLockHolder:     now.LeaderTwin.Holder,
+		ID:                   state.ID,
+		Phase:                election.Phase(state.Phase),
+		Electorate:           state.Electorate,
+		Winner:               state.Winner,
+		Votes:                Votes(now),
+		QuorumHasChanged:     state.Handover == nil && state.QuorumRevision != uint64(now.Quorum.Revision),
+		Handover:             state.Handover != nil,
+		Stalled:              state.Cause == string(election.CodeStalled),
+		HighestPromisedTerm:  now.HighestPledge(),
+		Coordinator:          now.EpochManager.Holder,
+		Deadline:             time.Duration(state.Deadline),
+		Failed:               len(now.History.Value.Unpromoted()),
+		Present:              now.Alive,
+		Published:            now.PublishedBy(now.Quorum.Value.Primary),
 	}
 	if state.Cause == string(election.CodeMissed) { // The locks of a failed primary remain for up to a TTL.
 		isPrimary := func(node string) bool { return node == view.Recorded.Primary.Node }
 		view.Present = slices.DeleteFunc(slices.Clone(now.Alive), isPrimary)
 	}
 	if promoted := len(now.History.Value) - view.Failed; promoted > 0 {
-		view.Founding = now.History.Value[promoted-1].Cause == stored.CausePromoted
+		view.FollowsClusterPromotion = now.History.Value[promoted-1].Cause == stored.CausePromoted
 	}
-	if view.Founding {
+	if view.FollowsClusterPromotion {
 		view.Required = requiredVoters(now)
 		view.Peak = now.Status.Value.Peak.Position
 	}
@@ -63,12 +63,12 @@ func Election(now stored.Cluster) election.View {
 			view.Gone = append(view.Gone, m)
 			continue
 		case suspectsPrimaryOf(info, state.ID) && m != view.Recorded.Primary:
-			view.Missed = append(view.Missed, m)
+			view.SuspectingMembers = append(view.SuspectingMembers, m)
 		}
-		view.There = append(view.There, m)
+		view.RunningNodes = append(view.RunningNodes, m)
 	}
 	if info, ok := now.Member(view.Recorded.Primary.Node); ok {
-		view.PrimaryEnded = info.Incarnation != view.Recorded.Primary.Incarnation ||
+		view.PrimaryHasExited = info.Incarnation != view.Recorded.Primary.Incarnation ||
 			info.State == string(pg.ProcessStopped) || info.State == string(pg.ProcessCrashed)
 	}
 	return view
@@ -86,7 +86,7 @@ func RequireOperator(view *election.View, state stored.FailoverState) {
 	if state.Open() && state.Requested {
 		view.Candidate = state.Candidate
 	} else {
-		view.Manual = !view.Founding
+		view.Manual = !view.FollowsClusterPromotion
 	}
 }
 

@@ -41,12 +41,12 @@ func (r Reading) Election() election.View {
 	view := Election(r.Cluster)
 	view.MaxLag = r.MaxLag
 	if opened, err := time.Parse(time.RFC3339, r.Failover.Value.Opened); err == nil {
-		view.Overdue = max(r.At.Sub(opened), 0)
+		view.TimeInPhase = max(r.At.Sub(opened), 0)
 	}
 	// The records do not show when the last vote arrived. Once a timed wait may be over, report the
 	// obstacle that remains after it, if there is one.
 	later := view
-	later.Quiet = view.Overdue
+	later.TimeSinceLastChange = view.TimeInPhase
 	if r.Quorum.Value.Version > 0 && election.Choose(later).Action == election.Wait {
 		return later
 	}

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -106,17 +106,17 @@ func (s *State) shouldCheckStream(v View) bool {
 // decide compares the local WAL with the upstream's lineage.
 func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 	view := rejoin.View{
-		HasData:      v.Data == role.DataPresent,
-		Remote:       remote,
-		Expected:     v.Timeline,
-		Checkpointed: v.Remote.CheckpointTimeline,
-		Recorded:     v.Recorded,
-		NoRewind:     s.NoRewind,
-		ElectionOpen: v.ElectionOpen,
-		Spared:       v.MayDiscard,
-		Beside:       v.Beside,
-		NoBeside:     s.Copies.Beside.Reason(v.Now),
-		Asks:         true,
+		HasData:               v.Data == role.DataPresent,
+		Remote:                remote,
+		Expected:              v.Timeline,
+		Checkpointed:          v.Remote.CheckpointTimeline,
+		Recorded:              v.Recorded,
+		NoRewind:              s.NoRewind,
+		ElectionOpen:          v.ElectionOpen,
+		MayDiscardData:        v.MayDiscard,
+		MustCloneAlongside:    v.Beside,
+		AlongsideCloneProblem: s.Copies.Beside.Reason(v.Now),
+		CanAskPrimary:         true,
 	}
 	if v.Witness {
 		view.NoRewind = "the witness has WAL that is not part of the primary's history"
@@ -160,7 +160,7 @@ func (s *State) decide(v View, remote pg.Lineage) (rejoin.Plan, error) {
 		return plan, nil
 	}
 	// The old data must be kept. Apart from that, the usual rules choose between a rewind and a clone.
-	view.Spared = true
+	view.MayDiscardData = true
 	switch usual := rejoin.Decide(view); usual.Action {
 	case rejoin.Rewind:
 		plan.Action = rejoin.Action(RewindAlongside)

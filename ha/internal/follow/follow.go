@@ -28,8 +28,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )

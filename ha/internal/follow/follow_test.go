@@ -10,7 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/internal/follow"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/test/script"
 	"github.com/pghad/pghad/pg"
 )

@@ -3,7 +3,7 @@ package follow
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/pg"
 )
 

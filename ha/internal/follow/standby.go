@@ -3,8 +3,8 @@ package follow
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/pg"
 )
 

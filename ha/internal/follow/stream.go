@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/internal/lead"
-	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/internal/decide/rejoin"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )

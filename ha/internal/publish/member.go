@@ -7,7 +7,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"

@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/publish"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/script"
 	"github.com/pghad/pghad/internal/timing"

@@ -12,7 +12,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"

@@ -81,7 +81,7 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
 	now, err := clusterstate.Read(ctx, c.store, keys)
 	// An earlier promote-cluster may have started the cluster's first election, which may still be
 	// waiting for a node.
-	pending := clusterstate.Election(now).Founding && !now.Leader.Held()
+	pending := clusterstate.Election(now).FollowsClusterPromotion && !now.Leader.Held()
 	switch {
 	case err != nil:
 		return c.words(ctx, err)

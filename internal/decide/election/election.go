@@ -72,44 +72,44 @@ type View struct {
 	Self          quorum.Member
 	Recorded      quorum.Config
 	LeaderPresent bool
-	// Deposable is true if the leader has waived its lease, so that its members may depose it
+	// LeaderHasWaivedLease is true if the leader has waived its lease, so that its members may depose it
 	// before its lock expires.
-	Deposable bool
-	// Missed lists the recorded members that suspect the leader. It is unrelated to Plan.Missing.
-	Missed []quorum.Member
-	// LettingGo is the node whose leader lock key was deleted manually and that has not released
+	LeaderHasWaivedLease bool
+	// SuspectingMembers lists the recorded members that suspect the leader. It is unrelated to Plan.Missing.
+	SuspectingMembers []quorum.Member
+	// FormerLockHolder is the node whose leader lock key was deleted manually and that has not released
 	// the lock yet.
-	LettingGo string
+	FormerLockHolder string
 
 	ID         uint64 // the current or last election
 	Phase      Phase
 	Electorate []quorum.Member
 	Winner     quorum.Member
 	Votes      []Vote
-	// Changed is true if the quorum record has changed since the election was opened. Only a leader
+	// QuorumHasChanged is true if the quorum record has changed since the election was opened. Only a leader
 	// writes it, so the store must have been restored or repaired.
-	Changed bool
+	QuorumHasChanged bool
 	// Stalled is true if the election was opened with CodeStalled.
 	Stalled bool
 	// Handover is true if the winner was named by a switchover, without votes, after it had
 	// received all of the former primary's WAL.
 	Handover bool
 
-	Pledge        uint64 // this node's promised term
-	HighestPledge uint64 // the highest promised term that any node has published
+	PromisedTerm        uint64 // this node's promised term
+	HighestPromisedTerm uint64 // the highest promised term that any node has published
 
-	Manager     string // the holder of the coordinator's lock, or ""
-	ManagerIsMe bool   // this node holds that lock with its current lease
+	Coordinator   string // the holder of the coordinator's lock, or ""
+	IsCoordinator bool   // this node holds that lock with its current lease
 
-	// Started is true if this node has voted as Vote.Stopped, and its server has started since.
-	Started bool
+	// MustVoteAgain is true if this node has voted as Vote.Stopped, and its server has started since.
+	MustVoteAgain bool
 
 	// Promised is the remaining time of this node's promise not to vote.
 	Promised time.Duration
 
-	Overdue  time.Duration // how long this node has seen the election in its current phase
-	Deadline time.Duration // the election's timeout
-	TTL      time.Duration
+	TimeInPhase time.Duration // how long this node has seen the election in its current phase
+	Deadline    time.Duration // the election's timeout
+	TTL         time.Duration
 
 	// Held is the remaining time of the minimum interval between automatic failovers. HeldUntil is
 	// its end, for messages.
@@ -126,35 +126,35 @@ type View struct {
 	Failed     int
 	Pause      time.Duration
 	PauseUntil time.Time
-	// PrimaryEnded is true if the recorded primary's agent reports that its server has exited. An
+	// PrimaryHasExited is true if the recorded primary's agent reports that its server has exited. An
 	// agent that is down does not count.
-	PrimaryEnded bool
+	PrimaryHasExited bool
 
-	// Founding is true for the first election after a standby cluster was promoted. The nodes'
+	// FollowsClusterPromotion is true for the first election after a standby cluster was promoted. The nodes'
 	// positions are unknown, so the election waits for all running nodes until the deadline.
-	Founding bool
+	FollowsClusterPromotion bool
 	// Required lists the members that may have more WAL than all other nodes. It applies while
-	// Founding is true. Only an operator can decide the election without the votes of these
+	// FollowsClusterPromotion is true. Only an operator can decide the election without the votes of these
 	// members.
 	Required []quorum.Member
-	// Peak is the highest position that a standby leader has published. It applies while Founding is
+	// Peak is the highest position that a standby leader has published. It applies while FollowsClusterPromotion is
 	// true.
 	Peak pg.Position
 
 	// Gone lists the recorded members whose names are used by a new incarnation, so that their data
 	// has probably been replaced.
 	Gone []quorum.Member
-	// Quiet is the time since a vote last arrived or a recorded node last appeared or disappeared.
+	// TimeSinceLastChange is the time since a vote last arrived or a recorded node last appeared or disappeared.
 	// Only time during which nodes could vote is counted.
-	Quiet time.Duration
+	TimeSinceLastChange time.Duration
 
-	// There lists the recorded members whose agents are running, regardless of their servers.
-	There []quorum.Member
+	// RunningNodes lists the recorded members whose agents are running, regardless of their servers.
+	RunningNodes []quorum.Member
 
 	// The remaining fields mainly apply to async mode.
 
 	// Present lists the running nodes. The election waits for their votes until the deadline in
-	// three cases: in async mode, while Founding is true, and if the best candidate is delayed
+	// three cases: in async mode, while FollowsClusterPromotion is true, and if the best candidate is delayed
 	// or impaired (see Choose).
 	Present []string
 	// Published is the recorded primary's last published position.
@@ -227,11 +227,11 @@ func Decide(v View) Plan {
 	case v.LeaderPresent:
 		return Plan{Action: Idle}
 	// The holder may not have noticed the deletion yet, so its server may still accept writes.
-	case v.formerLockHolder() != "":
-		return wait(CodeLettingGo, "the leader lock's key was deleted, but its holder %s has not released the lock yet", v.formerLockHolder())
+	case v.FormerLockHolder != "":
+		return wait(CodeLettingGo, "the leader lock's key was deleted, but its holder %s has not released the lock yet", v.FormerLockHolder)
 	case !v.isRecorded():
 		return wait(CodeNotRecorded, "%s is not a member of the recorded quorum %s", v.Self, v.Recorded)
-	case v.quorumHasChanged() && (v.Phase == PhaseFencing || v.Phase == PhaseWon):
+	case v.QuorumHasChanged && (v.Phase == PhaseFencing || v.Phase == PhaseWon):
 		return open(v, CodeChanged, fmt.Sprintf("the quorum record changed after election %d started", v.ID))
 	case v.Phase == PhaseFencing:
 		return decideFencing(v)
@@ -239,7 +239,7 @@ func Decide(v View) Plan {
 		return decideWon(v)
 	case v.Manual && !v.isRecordedPrimary():
 		return waitForOperator("there is no leader")
-	case v.lastFailoverIsTooRecent() && !v.primaryHasExited() && !v.isRecordedPrimary():
+	case v.lastFailoverIsTooRecent() && !v.PrimaryHasExited && !v.isRecordedPrimary():
 		return wait(CodeMinInterval, "there is no leader, but the last automatic failover was too recent; the next one will not start before %s "+
 			"(minimum_failover_interval), unless %s returns or reports that its server has exited",
 			v.HeldUntil.UTC().Format(time.RFC3339), v.Recorded.Primary.Node)
@@ -260,12 +260,12 @@ func (v View) IsMissed() bool { return v.leaderIsSuspected() }
 
 // leaderIsSuspected implements IsMissed.
 func (v View) leaderIsSuspected() bool {
-	enoughSuspect := len(v.suspectingMembers()) >= v.requiredVotes()
-	return v.leaderHasWaivedLease() && v.Phase == PhaseTaken && enoughSuspect
+	enoughSuspect := len(v.SuspectingMembers) >= v.requiredVotes()
+	return v.LeaderHasWaivedLease && v.Phase == PhaseTaken && enoughSuspect
 }
 
 func depose(v View) Plan {
-	why := fmt.Sprintf("%s is not responding to %s", v.Recorded.Primary.Node, names(v.suspectingMembers()))
+	why := fmt.Sprintf("%s is not responding to %s", v.Recorded.Primary.Node, names(v.SuspectingMembers))
 	if v.Manual {
 		return waitForOperator(why)
 	}
@@ -294,9 +294,9 @@ func open(v View, code Code, why string) Plan {
 		return waitForPromise(v, why)
 	}
 	if v.anotherNodeCoordinates() {
-		return wait(CodeOtherManager, "%s, and %s is coordinating the election", why, v.coordinator())
+		return wait(CodeOtherManager, "%s, and %s is coordinating the election", why, v.Coordinator)
 	}
-	id := max(v.ID, v.promisedTerm(), v.highestPromisedTerm()) + 1
+	id := max(v.ID, v.PromisedTerm, v.HighestPromisedTerm) + 1
 	return Plan{Action: Open, Code: code, ID: id, Electorate: v.recordedNodes(), Why: why}
 }
 
@@ -306,11 +306,11 @@ func waitForPromise(v View, why string) Plan {
 
 func decideFencing(v View) Plan {
 	switch {
-	case v.promisedTerm() > v.ID:
-		return open(v, CodePledgedAbove, fmt.Sprintf("this node has promised term %d, which is newer than the open election %d", v.promisedTerm(), v.ID))
+	case v.PromisedTerm > v.ID:
+		return open(v, CodePledgedAbove, fmt.Sprintf("this node has promised term %d, which is newer than the open election %d", v.PromisedTerm, v.ID))
 	case !slices.Contains(v.Electorate, v.Self):
 		return wait(CodeNotInElectorate, "%s is not in the electorate", v.Self).of(v.ID)
-	case v.mustVoteAgain(), !v.hasVoted():
+	case v.MustVoteAgain, !v.hasVoted():
 		return decideVote(v)
 	}
 	choice := Choose(v).of(v.ID)
@@ -320,7 +320,7 @@ func decideFencing(v View) Plan {
 	// reason, and only a new election ends it.
 	source, _ := find(counted, choice.Source)
 	mayYield := source.Member == v.Recorded.Primary && source.MayWin && source.isDoubtful()
-	yielded := mayYield && v.timeSinceLastChange() <= v.longestYield()
+	yielded := mayYield && v.TimeSinceLastChange <= v.longestYield()
 	limit := v.Deadline + v.TTL
 	// The wait for missing votes can take that long by itself, and begins with the last vote. With
 	// the normal limit, every election would be restarted before its candidate had caught up.
@@ -328,22 +328,22 @@ func decideFencing(v View) Plan {
 		limit *= 3
 	}
 	switch {
-	case choice.Action == CatchUp && v.timeInPhase() > limit && !yielded:
+	case choice.Action == CatchUp && v.TimeInPhase > limit && !yielded:
 		return open(v, CodeNotCaughtUp, fmt.Sprintf("%s, but did not finish within %s", choice.Why, limit))
 	// An agent of an earlier release replaces the vote of a stopped server only in a new election.
-	case choice.Code == CodeStopped && v.timeInPhase() > limit:
+	case choice.Code == CodeStopped && v.TimeInPhase > limit:
 		return open(v, CodeStopped, choice.Why)
 	case choice.Action == CatchUp && choice.Winner != v.Self:
 		return wait(choice.Code, "%s", choice.Why).of(v.ID)
 	case choice.Action == Name && v.anotherNodeCoordinates():
-		return wait(CodeOtherManager, "waiting for %s to name the winner", v.coordinator()).of(v.ID)
+		return wait(CodeOtherManager, "waiting for %s to name the winner", v.Coordinator).of(v.ID)
 	}
 	return v.confirm(choice)
 }
 
 // decideVote decides for a node that has yet to cast its vote in the open election.
 func decideVote(v View) Plan {
-	if choice := Choose(v); v.isCoordinator() && v.isPastDeadline() && choice.Action == Name {
+	if choice := Choose(v); v.IsCoordinator && v.isPastDeadline() && choice.Action == Name {
 		return v.confirm(choice.of(v.ID)) // the other votes suffice, and this node could not isolate itself
 	}
 	// The primary's write lease rests on this node's promise not to vote. Voting sooner could elect
@@ -355,14 +355,14 @@ func decideVote(v View) Plan {
 }
 
 func decideWon(v View) Plan {
-	late := v.timeInPhase() > v.Deadline+v.TTL || v.Handover && v.isPastDeadline()
+	late := v.TimeInPhase > v.Deadline+v.TTL || v.Handover && v.isPastDeadline()
 	// A late winner that is also the coordinator keeps the other nodes from opening a new election.
-	blocksOthers := late && v.isCoordinator() && len(v.runningNodes()) > 1
+	blocksOthers := late && v.IsCoordinator && len(v.RunningNodes) > 1
 	switch {
 	case v.Winner == v.Self && v.promisedTermPermitsTakeOver() && !blocksOthers:
 		return Plan{Action: TakeOver, ID: v.ID, Winner: v.Winner}
 	case late:
-		return open(v, CodeWinnerLate, fmt.Sprintf("%s won election %d but did not become the leader within %s", v.Winner.Node, v.ID, v.timeInPhase()))
+		return open(v, CodeWinnerLate, fmt.Sprintf("%s won election %d but did not become the leader within %s", v.Winner.Node, v.ID, v.TimeInPhase))
 	default:
 		return wait(CodeWinnerComes, "%s won and is becoming the leader", v.Winner.Node).of(v.ID)
 	}
@@ -373,9 +373,9 @@ func decideWon(v View) Plan {
 func (v View) promisedTermPermitsTakeOver() bool {
 	if v.Handover {
 		// The target of a switchover has not voted, and promises the term only as it takes over.
-		return v.promisedTerm() <= v.ID
+		return v.PromisedTerm <= v.ID
 	}
-	return v.promisedTerm() == v.ID
+	return v.PromisedTerm == v.ID
 }
 
 // PauseAfter returns the backoff before the next election after the given number of consecutive
@@ -447,7 +447,7 @@ func (v View) choose() Plan {
 	case len(v.MissingRequired()) > 0:
 		return wait(CodeVotesMissing, "the promoted standby cluster is waiting for %s, which may hold more WAL than the other nodes; "+
 			"start pghad there, or run pghad promote-cluster --allow-data-loss", names(v.MissingRequired())).without(v.MissingRequired())
-	case v.followsClusterPromotion() && len(awaited) > 0:
+	case v.FollowsClusterPromotion && len(awaited) > 0:
 		return wait(CodeVotesAwaited, "first election after the promotion of a standby cluster: waiting up to %s for the votes of all running nodes; missing: %s",
 			v.Deadline, names(awaited)).without(awaited)
 	case lossy && len(awaited) > 0:
@@ -535,7 +535,7 @@ func (v View) yields(best Vote, counted []Vote, missing []quorum.Member) bool {
 	if len(v.doubtful(counted, missing)) > 0 {
 		limit = v.longestYield()
 	}
-	return v.timeSinceLastChange() <= limit
+	return v.TimeSinceLastChange <= limit
 }
 
 // longestYield returns the longest wait for the missing votes plus the time for a catch-up.
@@ -607,7 +607,7 @@ func (v View) awaitDoubtful(counted []Vote, missing []quorum.Member) (Plan, bool
 	// that ever had some commit. The only intact copy may be on a host that is still booting, so
 	// the election waits even with enough votes, but then only for the timeout.
 	commitsAtRisk := len(doubts) > 0 && len(missing)+len(doubts) >= v.copiesPerCommit()
-	waitIsOver := enough && v.timeSinceLastChange() > timeout
+	waitIsOver := enough && v.TimeSinceLastChange > timeout
 	if len(awaited) == 0 || !commitsAtRisk || waitIsOver {
 		return Plan{}, false
 	}

@@ -74,7 +74,7 @@ func view(t *testing.T, body string) election.View {
 			v.Present = strings.Fields(value)
 		case "there":
 			for name := range strings.FieldsSeq(value) {
-				v.There = append(v.There, member(t, name))
+				v.RunningNodes = append(v.RunningNodes, member(t, name))
 			}
 		case "gone":
 			for name := range strings.FieldsSeq(value) {
@@ -82,7 +82,7 @@ func view(t *testing.T, body string) election.View {
 			}
 		case "quiet":
 			var err error
-			v.Quiet, err = time.ParseDuration(value)
+			v.TimeSinceLastChange, err = time.ParseDuration(value)
 			require.NoError(t, err)
 		case "published":
 			v.Published = position(t, strings.Fields(value))
@@ -91,30 +91,30 @@ func view(t *testing.T, body string) election.View {
 		case "peak":
 			v.Peak = position(t, strings.Fields(value))
 		case "founding":
-			v.Founding = value == "yes"
+			v.FollowsClusterPromotion = value == "yes"
 		case "max lag":
 			_, err := fmt.Sscan(value, &v.MaxLag)
 			require.NoError(t, err)
 		case "leader":
 			v.LeaderPresent = value == "yes"
 		case "deposable":
-			v.Deposable = value == "yes"
+			v.LeaderHasWaivedLease = value == "yes"
 		case "missed by":
 			for name := range strings.FieldsSeq(value) {
-				v.Missed = append(v.Missed, member(t, name))
+				v.SuspectingMembers = append(v.SuspectingMembers, member(t, name))
 			}
 		case "letting-go":
-			v.LettingGo = value
+			v.FormerLockHolder = value
 		case "changed":
-			v.Changed = value == "yes"
+			v.QuorumHasChanged = value == "yes"
 		case "manager":
-			v.Manager, v.ManagerIsMe = value, value == "me"
+			v.Coordinator, v.IsCoordinator = value, value == "me"
 		case "pledges":
-			_, err := fmt.Sscanf(value, "%d own, %d highest", &v.Pledge, &v.HighestPledge)
+			_, err := fmt.Sscanf(value, "%d own, %d highest", &v.PromisedTerm, &v.HighestPromisedTerm)
 			require.NoError(t, err, line)
 		case "overdue":
 			var err error
-			v.Overdue, err = time.ParseDuration(value)
+			v.TimeInPhase, err = time.ParseDuration(value)
 			require.NoError(t, err)
 		case "held":
 			var err error
@@ -129,7 +129,7 @@ func view(t *testing.T, body string) election.View {
 			v.Pause = election.PauseAfter(v.Failed, time.Second)
 			v.PauseUntil = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC).Add(v.Pause)
 		case "primary-ended":
-			v.PrimaryEnded = value == "yes"
+			v.PrimaryHasExited = value == "yes"
 		case "promised":
 			var err error
 			v.Promised, err = time.ParseDuration(value)
@@ -351,7 +351,7 @@ func namesHolder(t *testing.T, c quorum.Config, copies, lost, voters, doubted ui
 		view.Votes = append(view.Votes, vote)
 	}
 	late := view
-	late.Quiet = time.Hour
+	late.TimeSinceLastChange = time.Hour
 	if plan := election.Choose(late); plan.Action == election.Name && !holds[plan.Winner] {
 		require.True(t, plan.Lossy, "%s: copies %b, lost %b, voters %b: unreported loss: %s", c, copies, lost, voters, plan)
 		require.NotEmpty(t, plan.Doubtful)

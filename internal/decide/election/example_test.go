@@ -14,7 +14,7 @@ func ExampleDecide() {
 	a, b, c := quorum.Member{Node: "a", Incarnation: "1"}, quorum.Member{Node: "b", Incarnation: "1"}, quorum.Member{Node: "c", Incarnation: "1"}
 	view := election.View{
 		Self: b, Recorded: quorum.Config{Mode: quorum.ModeQuorum, Primary: a, Members: []quorum.Member{b, c}, K: 1},
-		ID: 8, Phase: election.PhaseFencing, Electorate: []quorum.Member{a, b, c}, Pledge: 8, Manager: "b", ManagerIsMe: true,
+		ID: 8, Phase: election.PhaseFencing, Electorate: []quorum.Member{a, b, c}, PromisedTerm: 8, Coordinator: "b", IsCoordinator: true,
 		Votes: []election.Vote{{Member: b, Position: pg.Position{Timeline: 1, LSN: 0x5000}, HasPosition: true, MayWin: true}},
 	}
 	fmt.Println(election.Decide(view).Action)

@@ -41,8 +41,8 @@ func Overrule(v View, candidate string, known map[quorum.Member]pg.Position) (Ov
 	switch {
 	case v.LeaderPresent:
 		return Override{}, errors.New("there is a leader")
-	case v.formerLockHolder() != "":
-		return Override{}, fmt.Errorf("the leader lock's key was deleted, but its holder %s has not released the lock yet", v.formerLockHolder())
+	case v.FormerLockHolder != "":
+		return Override{}, fmt.Errorf("the leader lock's key was deleted, but its holder %s has not released the lock yet", v.FormerLockHolder)
 	case v.Phase == PhaseWon:
 		return Override{}, fmt.Errorf("%s has won election %d and is becoming the leader", v.Winner.Node, v.ID)
 	case v.Phase != PhaseFencing:

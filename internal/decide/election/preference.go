@@ -68,7 +68,7 @@ func (v View) confirm(choice Plan) Plan {
 		return choice
 	}
 	early := v
-	early.Overdue = 0
+	early.TimeInPhase = 0
 	if before := Choose(early); before.Action == CatchUp && before.Source == choice.Winner {
 		return open(v, CodeStalled, before.Why+", but has received nothing")
 	}

@@ -24,8 +24,8 @@ func voteAt(node string, lsn pg.LSN, vote election.Vote) election.Vote {
 func electionOfThree(votes ...election.Vote) election.View {
 	recorded := quorum.Config{Mode: quorum.ModeQuorum, Primary: voter("a"), K: 1, Members: []quorum.Member{voter("b"), voter("c")}}
 	return election.View{
-		Self: voter("a"), Recorded: recorded, ID: 8, Pledge: 8, Phase: election.PhaseFencing, Electorate: recorded.D(), There: recorded.D(),
-		Votes: votes, Deadline: 10 * time.Second, TTL: 10 * time.Second, Manager: "a", ManagerIsMe: true,
+		Self: voter("a"), Recorded: recorded, ID: 8, PromisedTerm: 8, Phase: election.PhaseFencing, Electorate: recorded.D(), RunningNodes: recorded.D(),
+		Votes: votes, Deadline: 10 * time.Second, TTL: 10 * time.Second, Coordinator: "a", IsCoordinator: true,
 	}
 }
 
@@ -51,9 +51,9 @@ func TestChooseWithImpairedVoters(t *testing.T) {
 		v := electionOfThree(c.votes...)
 		for _, want := range []string{c.early, c.late} {
 			plan := election.Choose(v)
-			require.Equal(t, want, string(plan.Action)+" "+plan.Winner.Node, "%s after %s", name, v.Overdue)
+			require.Equal(t, want, string(plan.Action)+" "+plan.Winner.Node, "%s after %s", name, v.TimeInPhase)
 			require.False(t, plan.Lossy, name)
-			v.Overdue, v.Quiet = time.Minute, time.Minute
+			v.TimeInPhase, v.TimeSinceLastChange = time.Minute, time.Minute
 		}
 	}
 }
@@ -65,7 +65,7 @@ func TestImpairedVotersLoseNoCommit(t *testing.T) {
 	for range 20000 {
 		v := electionOfThree()
 		v.Recorded.Members = append(v.Recorded.Members, []quorum.Member{voter("d"), voter("e")}[:r.IntN(3)]...)
-		v.Recorded.K, v.Overdue = r.IntN(3), time.Duration(r.IntN(2))*time.Minute
+		v.Recorded.K, v.TimeInPhase = r.IntN(3), time.Duration(r.IntN(2))*time.Minute
 		held := map[quorum.Member]pg.LSN{}
 		for _, m := range v.Recorded.D() {
 			if held[m] = pg.LSN(1 + r.Uint64N(4)); m == v.Recorded.Primary {
@@ -101,9 +101,9 @@ func TestStoppedVoterVotesAgain(t *testing.T) {
 	require.Equal(t, election.CodeStopped, election.Decide(v).Code)
 	v.Manual = true
 	require.Equal(t, election.CodeManual, election.Decide(v).Code, "a winner would block pghad failover")
-	v.Manual, v.Started = false, true
+	v.Manual, v.MustVoteAgain = false, true
 	require.Equal(t, election.CastVote, election.Decide(v).Action)
-	v.Started, v.Overdue = false, time.Minute
+	v.MustVoteAgain, v.TimeInPhase = false, time.Minute
 	require.Equal(t, election.Open, election.Decide(v).Action)
 }
 
@@ -112,20 +112,20 @@ func TestLateWinnerDoesNotBlockTheOthers(t *testing.T) {
 	v := electionOfThree()
 	v.Phase, v.Winner = election.PhaseWon, v.Self
 	require.Equal(t, election.TakeOver, election.Decide(v).Action)
-	v.Overdue = time.Minute
+	v.TimeInPhase = time.Minute
 	require.Equal(t, election.CodeWinnerLate, election.Decide(v).Code)
-	v.There = []quorum.Member{v.Self}
+	v.RunningNodes = []quorum.Member{v.Self}
 	require.Equal(t, election.TakeOver, election.Decide(v).Action, "no other node could do better")
 }
 
 func TestImpairedSourceWinsOnlyANewElection(t *testing.T) {
 	t.Parallel()
 	v := electionOfThree(voteAt("a", 9, election.Vote{Unfit: "no sessions"}), voteAt("b", 5, election.Vote{}))
-	v.Overdue = v.Deadline + time.Second
+	v.TimeInPhase = v.Deadline + time.Second
 	plan := election.Decide(v)
 	require.Equal(t, election.Open, plan.Action)
 	require.Equal(t, election.CodeStalled, plan.Code)
-	v.Overdue, v.Stalled = 0, true
+	v.TimeInPhase, v.Stalled = 0, true
 	plan = election.Decide(v)
 	require.Equal(t, election.Name, plan.Action)
 	require.Equal(t, voter("a"), plan.Winner)
@@ -142,8 +142,8 @@ func TestCatchUpThatStopsHalfwayEndsWithANewElection(t *testing.T) {
 		"a member is missing":    {former, candidate},
 	} {
 		view := electionOfThree(votes...)
-		view.Overdue = time.Hour
-		view.Quiet = time.Hour
+		view.TimeInPhase = time.Hour
+		view.TimeSinceLastChange = time.Hour
 		require.Equal(t, election.CatchUp, election.Choose(view).Action, name)
 		require.Equal(t, election.CodeNotCaughtUp, election.Decide(view).Code, name)
 	}
@@ -152,9 +152,9 @@ func TestCatchUpThatStopsHalfwayEndsWithANewElection(t *testing.T) {
 func TestElectionIsNotReopenedWhileTheFormerPrimaryYields(t *testing.T) {
 	t.Parallel()
 	view := electionOfThree(voteAt("a", 9, election.Vote{Doubt: "crash"}), voteAt("b", 5, election.Vote{}))
-	view.There = nil
-	view.Overdue = time.Hour
-	view.Quiet = view.Deadline + time.Second // the wait for the vote of c is over
+	view.RunningNodes = nil
+	view.TimeInPhase = time.Hour
+	view.TimeSinceLastChange = view.Deadline + time.Second // the wait for the vote of c is over
 	require.Equal(t, election.CodeCatchingUp, election.Decide(view).Code)
 }
 
@@ -163,7 +163,7 @@ func TestAsyncModeGivesUpOnlyUnreachableWAL(t *testing.T) {
 	v := electionOfThree(voteAt("a", 9, election.Vote{Unfit: "no sessions"}), voteAt("b", 5, election.Vote{}), voteAt("c", 4, election.Vote{}))
 	v.Recorded.Mode, v.Recorded.K, v.Published, v.MaxLag = quorum.ModeAsync, 0, v.Votes[0].Position, 4
 	require.Equal(t, election.CatchUp, election.Choose(v).Action)
-	v.Overdue = time.Minute
+	v.TimeInPhase = time.Minute
 	require.Equal(t, voter("b"), election.Choose(v).Winner)
 	require.True(t, election.Choose(v).Lossy)
 	v.MaxLag = 3

@@ -10,12 +10,12 @@ import (
 // A former primary wrote up to 0/5060 on timeline 1. The new primary branched off at 0/5000.
 func ExampleDecide() {
 	view := rejoin.View{
-		HasData: true, Own: pg.Position{Timeline: 1, LSN: 0x5060}, Recorded: true, Asks: true,
+		HasData: true, Own: pg.Position{Timeline: 1, LSN: 0x5060}, Recorded: true, CanAskPrimary: true,
 		Remote:   pg.Lineage{Timeline: 2, History: pg.History{{Timeline: 1, At: 0x5000}}},
 		Expected: 2, Checkpointed: 2,
 	}
 	fmt.Println(rejoin.Decide(view))
-	view.Spared = true
+	view.MayDiscardData = true
 	fmt.Println(rejoin.Decide(view))
 	view.Own.LSN = 0x5000
 	fmt.Println(rejoin.Decide(view))

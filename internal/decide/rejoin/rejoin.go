@@ -56,32 +56,24 @@ import (
 
 // View describes the local node and the primary that it should follow.
 type View struct {
-	HasData      bool // the node has a data directory that can be started
-	Own          pg.Position
-	Lineage      pg.Lineage  // the lineage of Own; zero if unknown
-	Remote       pg.Lineage  // the primary's lineage
-	Expected     pg.Timeline // the timeline recorded for the primary's term
-	Checkpointed pg.Timeline // the timeline in the primary's control file
-	Recorded     bool        // this incarnation is a recorded node, so its copy may be needed
-	Spared       bool        // the primary has confirmed that enough other members have caught up
-	// Asks is true if the caller carries out the action Ask. Otherwise that plan explains how to do so.
-	Asks bool
-	// Beside is true if the primary has answered that this copy is needed, and that k cannot be
+	HasData        bool // the node has a data directory that can be started
+	Own            pg.Position
+	Lineage        pg.Lineage  // the lineage of Own; zero if unknown
+	Remote         pg.Lineage  // the primary's lineage
+	Expected       pg.Timeline // the timeline recorded for the primary's term
+	Checkpointed   pg.Timeline // the timeline in the primary's control file
+	Recorded       bool        // this incarnation is a recorded node, so its copy may be needed
+	MayDiscardData bool        // the primary has confirmed that enough other members have caught up
+	// CanAskPrimary is true if the caller carries out the action Ask. Otherwise that plan explains how to do so.
+	CanAskPrimary bool
+	// MustCloneAlongside is true if the primary has answered that this copy is needed, and that k cannot be
 	// reached without this node's acknowledgments.
-	Beside       bool
-	NoBeside     string // why a clone alongside the data is currently impossible, or ""
-	ElectionOpen bool
-	NoRewind     string // why a rewind is impossible, or ""
-	NoStream     string // why streaming is impossible even if the WAL matches, or ""
+	MustCloneAlongside    bool
+	AlongsideCloneProblem string // why a clone alongside the data is currently impossible, or ""
+	ElectionOpen          bool
+	NoRewind              string // why a rewind is impossible, or ""
+	NoStream              string // why streaming is impossible even if the WAL matches, or ""
 }
-
-// The decisions use these methods, which have the terms of docs/glossary.md, for the fields whose
-// released names are older.
-
-func (v View) mayDiscardData() bool          { return v.Spared }
-func (v View) canAskPrimary() bool           { return v.Asks }
-func (v View) mustCloneAlongside() bool      { return v.Beside }
-func (v View) alongsideCloneProblem() string { return v.NoBeside }
 
 // Foreseen returns the lineage that a standby will have after its promotion to timeline next, given
 // that it has all WAL up to end and that no more will be written. A node whose WAL is part of that
@@ -132,7 +124,7 @@ func Decide(v View) Plan {
 		return Plan{Wait, "data cannot be discarded while an election is open"}
 	// A recorded node may have one of the k+1 copies of a commit. If it destroyed that copy before
 	// k other members had the commit, the next election could lose the commit.
-	case v.Recorded && !v.mayDiscardData():
+	case v.Recorded && !v.MayDiscardData:
 		return v.keepData()
 	case v.NoStream != "":
 		return Plan{Clone, v.NoStream}
@@ -163,12 +155,12 @@ func (v View) keepData() Plan {
 	}
 	plan := Plan{Ask, why + "; keeping this node's data until enough other members have caught up with the primary"}
 	switch {
-	case !v.mustCloneAlongside() && !v.canAskPrimary():
+	case !v.MustCloneAlongside && !v.CanAskPrimary:
 		plan.Why += "; if all members have diverged, this wait ends only if the program publishes ha.NewQuestion in Member.Rejoin, " +
 			"answers with ha.Spares, and sets View.Spared"
-	case !v.mustCloneAlongside():
-	case v.alongsideCloneProblem() != "":
-		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.alongsideCloneProblem()
+	case !v.MustCloneAlongside:
+	case v.AlongsideCloneProblem != "":
+		plan.Why += "; no other node can acknowledge commits in its place, and cloning alongside the data is not possible: " + v.AlongsideCloneProblem
 	default:
 		plan = Plan{Beside, why + "; the cluster needs both this node's data and its acknowledgments"}
 	}

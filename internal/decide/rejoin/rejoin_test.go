@@ -15,7 +15,7 @@ func former(at pg.LSN) rejoin.View {
 	return rejoin.View{
 		HasData: true, Own: pg.Position{Timeline: 3, LSN: at},
 		Remote:   pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 1, At: 0x1000}, {Timeline: 3, At: 0x5000148}}},
-		Expected: 4, Checkpointed: 4, Recorded: true, Asks: true,
+		Expected: 4, Checkpointed: 4, Recorded: true, CanAskPrimary: true,
 	}
 }
 
@@ -29,17 +29,17 @@ func TestDecide(t *testing.T) {
 	}{
 		"contained up to the switch":              {within, func(*rejoin.View) {}, rejoin.Follow},
 		"on the primary's timeline":               {0x9000000, func(v *rejoin.View) { v.Own.Timeline = 4 }, rejoin.Follow},
-		"one byte past the switch":                {past, func(v *rejoin.View) { v.Spared = true }, rejoin.Rewind},
-		"on an unknown timeline":                  {within, func(v *rejoin.View) { v.Own.Timeline, v.Spared = 2, true }, rejoin.Rewind},
+		"one byte past the switch":                {past, func(v *rejoin.View) { v.MayDiscardData = true }, rejoin.Rewind},
+		"on an unknown timeline":                  {within, func(v *rejoin.View) { v.Own.Timeline, v.MayDiscardData = 2, true }, rejoin.Rewind},
 		"diverged, the copy may be needed":        {past, func(*rejoin.View) {}, rejoin.Ask},
 		"diverged, not a recorded member":         {past, func(v *rejoin.View) { v.Recorded = false }, rejoin.Rewind},
-		"diverged while an election is open":      {past, func(v *rejoin.View) { v.Spared, v.ElectionOpen = true, true }, rejoin.Wait},
-		"rewind is impossible":                    {past, func(v *rejoin.View) { v.Spared, v.NoRewind = true, "no common ancestor" }, rejoin.Clone},
+		"diverged while an election is open":      {past, func(v *rejoin.View) { v.MayDiscardData, v.ElectionOpen = true, true }, rejoin.Wait},
+		"rewind is impossible":                    {past, func(v *rejoin.View) { v.MayDiscardData, v.NoRewind = true, "no common ancestor" }, rejoin.Clone},
 		"rewind is impossible and copy needed":    {past, func(v *rejoin.View) { v.NoRewind = "no common ancestor" }, rejoin.Ask},
-		"primary has not checkpointed":            {past, func(v *rejoin.View) { v.Spared, v.Checkpointed = true, 3 }, rejoin.Wait},
+		"primary has not checkpointed":            {past, func(v *rejoin.View) { v.MayDiscardData, v.Checkpointed = true, 3 }, rejoin.Wait},
 		"primary not on its timeline yet":         {within, func(v *rejoin.View) { v.Remote.Timeline = 3 }, rejoin.Wait},
 		"primary on a timeline of another term":   {within, func(v *rejoin.View) { v.Expected = 5 }, rejoin.Wait},
-		"contained, and the WAL it needs is gone": {within, func(v *rejoin.View) { v.NoStream, v.Spared = "removed", true }, rejoin.Clone},
+		"contained, and the WAL it needs is gone": {within, func(v *rejoin.View) { v.NoStream, v.MayDiscardData = "removed", true }, rejoin.Clone},
 		"WAL is gone, the copy may be needed":     {within, func(v *rejoin.View) { v.NoStream = "removed" }, rejoin.Ask},
 		"same timeline ID, different start": {0x9000000, func(v *rejoin.View) {
 			v.Own.Timeline, v.Recorded, v.Lineage = 4, false, pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x5000100}}}
@@ -82,7 +82,7 @@ func TestForeseen(t *testing.T) {
 func TestProgramThatNeverAsksLearnsHow(t *testing.T) {
 	view := former(0x5000149)
 	require.NotContains(t, rejoin.Decide(view).Why, "ha.Spares")
-	view.Asks = false
+	view.CanAskPrimary = false
 	require.Equal(t, rejoin.Ask, rejoin.Decide(view).Action)
 	require.Contains(t, rejoin.Decide(view).Why, "ha.Spares")
 }

@@ -30,8 +30,8 @@ func TestScripts(t *testing.T) {
 		t.Helper()
 		s := &story{
 			view: rejoin.View{
-				Asks:    true,
-				HasData: true, Remote: pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x148}}},
+				CanAskPrimary: true,
+				HasData:       true, Remote: pg.Lineage{Timeline: 4, History: pg.History{{Timeline: 3, At: 0x148}}},
 				Expected: 4, Checkpointed: 4, Recorded: true,
 			},
 			spare: rejoin.SpareView{Patience: 15 * time.Second},
@@ -60,11 +60,11 @@ func (s *story) execute(words []string) (output string, err error) {
 	case "election": // open, no
 		s.view.ElectionOpen = on
 	case "told": // spared, beside, nothing
-		s.view.Spared, s.view.Beside = rest == "spared", rest == "beside"
+		s.view.MayDiscardData, s.view.MustCloneAlongside = rest == "spared", rest == "beside"
 	case "no-room":
-		s.view.NoBeside = rest
+		s.view.AlongsideCloneProblem = rest
 	case "room":
-		s.view.NoBeside = ""
+		s.view.AlongsideCloneProblem = ""
 	case "no-stream":
 		s.view.NoStream = rest
 	case "quorum": // k

@@ -21,11 +21,11 @@ func ExampleDecide() {
 
 	view.Phase, view.Accepted, view.Target = switchover.Preparing, 8, b
 	fmt.Println(switchover.Decide(view).Action)
-	view.Prepared = true
+	view.CheckpointHasFinished = true
 	fmt.Println(switchover.Decide(view).Action)
 	view.Phase = switchover.Stopping
 	fmt.Println(switchover.Decide(view).Action)
-	view.Trouble = "b did not confirm"
+	view.HandoverFailure = "b did not confirm"
 	fmt.Println(switchover.Decide(view).Action)
 	// Output:
 	// accept b.1

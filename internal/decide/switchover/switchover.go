@@ -172,34 +172,28 @@ type View struct {
 	Timeline pg.Timeline
 	Recorded quorum.Config
 
-	Phase    Phase
-	Garbled  string // why the switchover records are unreadable, or ""
-	Request  Request
-	Accepted uint64        // the term in which the request was accepted
-	Target   quorum.Member // the target chosen at that time
-	Next     uint64        // the target's term, once committed
+	Phase          Phase
+	RecordsProblem string // why the switchover records are unreadable, or ""
+	Request        Request
+	Accepted       uint64        // the term in which the request was accepted
+	Target         quorum.Member // the target chosen at that time
+	TargetTerm     uint64        // the target's term, once committed
 
-	Candidates  []Candidate // all other recorded members
-	LocalSlots  []string    // the primary's logical slots that no candidate can have
-	Speed       uint64      // the primary's WAL rate in bytes per second; 0 if unknown
-	Maintenance bool
-	Busy        string // what must finish first, such as a quorum change, or ""
-	Prepared    bool   // a checkpoint has finished since the request was accepted
-	Lossless    bool   // this term began with an election that is known to have lost no commit
-	Trouble     string // why the handover failed; "" if it has not been tried
+	Candidates            []Candidate // all other recorded members
+	LocalSlots            []string    // the primary's logical slots that no candidate can have
+	Speed                 uint64      // the primary's WAL rate in bytes per second; 0 if unknown
+	Maintenance           bool
+	Busy                  string // what must finish first, such as a quorum change, or ""
+	CheckpointHasFinished bool   // a checkpoint has finished since the request was accepted
+	Lossless              bool   // this term began with an election that is known to have lost no commit
+	HandoverFailure       string // why the handover failed; "" if it has not been tried
 
 	Now     time.Time     // the leader's wall clock
 	Elapsed time.Duration // time since this node first saw the phase, or since it became due
 	Prepare time.Duration // the timeout for preparing
 }
 
-// The decisions use these methods for the fields whose released names do not explain themselves.
-
-func (v View) recordsProblem() string         { return v.Garbled }
-func (v View) handoverFailure() string        { return v.Trouble }
-func (v View) targetTerm() uint64             { return v.Next }
 func (v View) wasAcceptedInAnotherTerm() bool { return v.Accepted != v.Term }
-func (v View) checkpointHasFinished() bool    { return v.Prepared }
 func (v View) preparationTimedOut() bool      { return v.Elapsed > v.Prepare }
 
 // Action identifies what the leader should do next.
@@ -238,13 +232,13 @@ func (p Plan) String() string {
 // Decide returns the leader's next action.
 func Decide(v View) Plan {
 	switch {
-	case v.recordsProblem() != "":
-		return Plan{Action: Fail, Why: v.recordsProblem()}
+	case v.RecordsProblem != "":
+		return Plan{Action: Fail, Why: v.RecordsProblem}
 	case v.Phase == Scheduled:
 		return decideScheduled(v)
 	// This leader is the target, so the switchover has succeeded. The cases below would report it
 	// to the waiting client as failed.
-	case v.Phase == Committed && v.targetTerm() == v.Term:
+	case v.Phase == Committed && v.TargetTerm == v.Term:
 		return Plan{Action: Finish, Target: v.Self}
 	case !v.Phase.Open():
 		return Plan{Action: Idle}
@@ -252,13 +246,13 @@ func Decide(v View) Plan {
 	case v.wasAcceptedInAnotherTerm() && v.Self == v.Target && v.Lossless:
 		return Plan{Action: Finish, Target: v.Self, Why: fmt.Sprintf("the handover did not complete, but %s won the election that followed", v.Self.Node)}
 	case v.Phase == Committed:
-		return Plan{Action: Fail, Why: fmt.Sprintf("%s did not take over in term %d; %s is the leader in term %d", v.Target.Node, v.targetTerm(), v.Self.Node, v.Term)}
+		return Plan{Action: Fail, Why: fmt.Sprintf("%s did not take over in term %d; %s is the leader in term %d", v.Target.Node, v.TargetTerm, v.Self.Node, v.Term)}
 	case v.wasAcceptedInAnotherTerm():
 		return Plan{Action: Fail, Why: fmt.Sprintf("the primary of term %d did not complete the switchover; %s is the leader in term %d", v.Accepted, v.Self.Node, v.Term)}
 	case v.Phase == Preparing:
 		return decidePreparing(v)
-	case v.handoverFailure() != "":
-		return Plan{Action: Fail, Why: v.handoverFailure()}
+	case v.HandoverFailure != "":
+		return Plan{Action: Fail, Why: v.HandoverFailure}
 	case v.Maintenance:
 		return Plan{Action: Fail, Why: "maintenance mode was enabled"}
 	}
@@ -345,7 +339,7 @@ func decidePreparing(v View) Plan {
 	if why == "" && target.Cold && v.Elapsed < v.Prepare/3 {
 		why = target.Member.Node + " is warming its shared buffers"
 	}
-	if why == "" && !v.checkpointHasFinished() && v.preparationTimedOut() {
+	if why == "" && !v.CheckpointHasFinished && v.preparationTimedOut() {
 		why = "the checkpoint has not finished"
 	}
 	switch {
@@ -357,7 +351,7 @@ func decidePreparing(v View) Plan {
 		return Plan{Action: Fail, Why: fmt.Sprintf("not ready within %s", v.Prepare)}
 	case why != "":
 		return Plan{Action: Wait, Target: v.Target, Why: why}
-	case !v.checkpointHasFinished():
+	case !v.CheckpointHasFinished:
 		return Plan{Action: Checkpoint, Target: v.Target}
 	default:
 		return Plan{Action: Stop, Target: v.Target}

@@ -65,7 +65,7 @@ func TestDecide(t *testing.T) {
 			[]change{func(v *switchover.View) { v.Request.Timeline = 2 }},
 			"fail: the request is for timeline 2, but the primary is on timeline 3",
 		},
-		"a record that cannot be read": {[]change{func(v *switchover.View) { v.Garbled = "bad" }}, "fail: bad"},
+		"a record that cannot be read": {[]change{func(v *switchover.View) { v.RecordsProblem = "bad" }}, "fail: bad"},
 		"to itself":                    {[]change{func(v *switchover.View) { v.Request.Destination = "a" }}, "fail: a is already the primary"},
 		"to an unknown node": {
 			[]change{func(v *switchover.View) { v.Request.Destination = "x" }},
@@ -123,20 +123,20 @@ func TestDecide(t *testing.T) {
 		"prepare, to replay":           {[]change{preparing, func(v *switchover.View) { v.Candidates[0].ReplayLag = 2 << 20 }}, "wait b.1: b has 2097152 bytes of WAL to replay; the limit is 1048576"},
 		"prepare, busy":                {[]change{preparing, func(v *switchover.View) { v.Busy = "the gate is closed" }}, "wait b.1: the gate is closed"},
 		"prepare, too long":            {[]change{preparing, func(v *switchover.View) { v.Candidates[0].Streams, v.Elapsed = false, 11*time.Second }}, "fail: not ready within 10s: b is not streaming"},
-		"prepare, too late":            {[]change{preparing, func(v *switchover.View) { v.Prepared, v.Elapsed = true, 11*time.Second }}, "fail: not ready within 10s"},
+		"prepare, too late":            {[]change{preparing, func(v *switchover.View) { v.CheckpointHasFinished, v.Elapsed = true, 11*time.Second }}, "fail: not ready within 10s"},
 		"prepare, maintenance":         {[]change{preparing, func(v *switchover.View) { v.Maintenance = true }}, "fail: maintenance mode was enabled"},
 		"prepare, removed":             {[]change{preparing, func(v *switchover.View) { v.Candidates = v.Candidates[1:] }}, "fail: b.1 is no longer a quorum member"},
 		"prepare, another incarnation": {[]change{preparing, func(v *switchover.View) { v.Candidates[0].Member.Incarnation = "2" }}, "fail: b.1 is no longer a quorum member"},
-		"prepared":                     {[]change{preparing, func(v *switchover.View) { v.Prepared = true }}, "stop b.1"},
+		"prepared":                     {[]change{preparing, func(v *switchover.View) { v.CheckpointHasFinished = true }}, "stop b.1"},
 		"prepare, another term":        {[]change{preparing, func(v *switchover.View) { v.Term = 8 }}, "fail: the primary of term 7 did not complete the switchover; a is the leader in term 8"},
 
 		"stopping":                      {[]change{stopping}, "hand-over b.1"},
 		"stopping, the target has gone": {[]change{stopping, func(v *switchover.View) { v.Candidates[0].Streams = false }}, "fail: b is not streaming"},
-		"stopping, not done":            {[]change{stopping, func(v *switchover.View) { v.Trouble = "frozen" }}, "fail: frozen"},
+		"stopping, not done":            {[]change{stopping, func(v *switchover.View) { v.HandoverFailure = "frozen" }}, "fail: frozen"},
 		"stopping, another term":        {[]change{stopping, func(v *switchover.View) { v.Term = 8 }}, "fail: the primary of term 7 did not complete the switchover; a is the leader in term 8"},
 		"stopping, maintenance":         {[]change{stopping, func(v *switchover.View) { v.Maintenance = true }}, "fail: maintenance mode was enabled"},
 
-		"committed, taken over": {[]change{committed, func(v *switchover.View) { v.Next, v.Term, v.Self = 8, 8, member("b") }}, "finish b.1"},
+		"committed, taken over": {[]change{committed, func(v *switchover.View) { v.TargetTerm, v.Term, v.Self = 8, 8, member("b") }}, "finish b.1"},
 		"stopping, the target has won an election": {
 			[]change{stopping, func(v *switchover.View) { v.Term, v.Self, v.Lossless = 8, member("b"), true }},
 			"finish b.1: the handover did not complete, but b won the election that followed",
@@ -146,7 +146,7 @@ func TestDecide(t *testing.T) {
 			"fail: the primary of term 7 did not complete the switchover; b is the leader in term 8",
 		},
 		"committed, another has won": {
-			[]change{committed, func(v *switchover.View) { v.Next, v.Term, v.Self = 8, 9, member("c") }},
+			[]change{committed, func(v *switchover.View) { v.TargetTerm, v.Term, v.Self = 8, 9, member("c") }},
 			"fail: b did not take over in term 8; c is the leader in term 9",
 		},
 		"done":   {[]change{accepted(switchover.Done)}, "idle"},
@@ -179,7 +179,7 @@ func TestMissingSlots(t *testing.T) {
 		v := scheduled()
 		accepted(switchover.Preparing)(&v)
 		v.Candidates[0].MissingSlots, v.Request.AbandonSlots = "cdc", c.abandon
-		v.Prepared, v.Prepare, v.Elapsed = true, time.Minute, c.elapsed
+		v.CheckpointHasFinished, v.Prepare, v.Elapsed = true, time.Minute, c.elapsed
 		require.Equal(t, c.want, switchover.Decide(v).Action, name)
 	}
 	v := scheduled()
@@ -196,7 +196,7 @@ func TestLocalSlots(t *testing.T) {
 	require.Equal(t, switchover.Accept, switchover.Decide(v).Action)
 
 	accepted(switchover.Preparing)(&v)
-	v.Prepared = true
+	v.CheckpointHasFinished = true
 	require.Equal(t, switchover.Stop, switchover.Decide(v).Action)
 	v.Request.AbandonSlots = false
 	require.Equal(t, switchover.Fail, switchover.Decide(v).Action)

@@ -7,9 +7,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/role"
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 

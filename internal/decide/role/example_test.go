@@ -3,7 +3,7 @@ package role_test
 import (
 	"fmt"
 
-	"github.com/pghad/pghad/ha/role"
+	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -11,7 +11,7 @@ import (
 // write lease.
 func ExampleDecide() {
 	view := role.View{
-		Name: "b", Initialized: "7201", Records: true, Memory: "7201", SystemID: "7201", InD: true, Deposed: true,
+		Name: "b", ClusterSystemID: "7201", Records: true, SavedSystemID: "7201", SystemID: "7201", IsRecorded: true, AnotherPrimaryIsRecorded: true,
 		Data: role.DataPresent, Process: pg.ProcessRunning, Role: pg.RoleStandby, Leader: "a",
 	}
 	fmt.Println(role.Decide(view))
