@@ -15,7 +15,7 @@ const keepFor = 400 * time.Millisecond
 
 // player executes a recipe on a set of servers.
 type player struct {
-	unsupported bool // the controller or the servers lack an optional interface
+	unsupported bool // the controller or the servers lack a feature
 
 	recipe  *recipe
 	servers Servers

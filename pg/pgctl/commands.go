@@ -17,7 +17,8 @@ import (
 //
 // The server must run in the PID namespace of this process, because fencing inspects and signals its
 // processes. A server in a container therefore needs the agent in the same container, or a shared
-// namespace. Otherwise a start fails with pg.ErrUnsupported as soon as the server appears, and is undone.
+// namespace. Otherwise a start fails with pg.ErrUnsupported as soon as the server appears, and is
+// undone.
 type Commands struct {
 	// Start starts the server. It may or may not wait for the server to be ready.
 	Start []string

@@ -102,7 +102,7 @@ type Config struct {
 	Ident []string
 	// InitArgs holds additional initdb arguments. --no-data-checksums is accepted with every
 	// PostgreSQL version. Unless the arguments choose otherwise, a new cluster has data checksums, the
-	// encoding UTF8 and conf.DefaultLocale. A locale such as de_DE.ISO-8859-1 also chooses its encoding. The
+	// encoding UTF8 and locale C.UTF-8. A locale such as de_DE.ISO-8859-1 also chooses its encoding. The
 	// default locale is C with another encoding, and on a host that lacks conf.DefaultLocale.
 	InitArgs []string
 	// InitSQL returns statements that Init runs as the superuser in the new cluster, in order and

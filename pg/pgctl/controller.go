@@ -18,7 +18,7 @@ import (
 var _ pg.Controller = (*Controller)(nil)
 
 // Controller controls one PostgreSQL server. It implements pg.Controller, whose documentation is
-// its contract, and the optional interfaces of package pg.
+// its contract.
 //
 // Operations that change the server run one at a time; a second call waits for the first. Status,
 // WaitChange, SelfCheck, SyncView and Stop may be called at any time from any goroutine. Stop

@@ -121,7 +121,8 @@ func (suite Suite) newTemplate(t *testing.T) string {
 	return n.host.DataDir
 }
 
-// skipIfUnsuitable skips a recipe that the caller has excluded, or that the server's version cannot play.
+// skipIfUnsuitable skips a recipe that the caller has excluded, or that the server's version
+// cannot play.
 func (suite Suite) skipIfUnsuitable(t *testing.T, template string) {
 	t.Helper()
 	recipe := filepath.Base(t.Name())
