@@ -103,7 +103,7 @@ type Config struct {
 	// InitArgs holds additional initdb arguments. --no-data-checksums is accepted with every
 	// PostgreSQL version. Unless the arguments choose otherwise, a new cluster has data checksums, the
 	// encoding UTF8 and locale C.UTF-8. A locale such as de_DE.ISO-8859-1 also chooses its encoding. The
-	// default locale is C with another encoding, and on a host that lacks conf.DefaultLocale.
+	// default locale is C with another encoding, and on a host that lacks C.UTF-8.
 	InitArgs []string
 	// InitSQL returns statements that Init runs as the superuser in the new cluster, in order and
 	// each in its own transaction. Default: none.
