@@ -276,7 +276,7 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 		defer c.reserveWAL(ctx, source)()
 		argv = []string{
 			filepath.Join(c.cfg.BinDir, "pg_basebackup"), "-D", dir, "-d", c.peers.sourceConninfo(source, ""),
-			"-X", "stream", "-c", "fast", "-w", "--progress", "--label", datadir.CopyLabel,
+			"-X", "stream", "-c", "fast", "-w", "--progress", "--label", datadir.CopyLabel, datadir.CopyStatusInterval,
 		}
 		escape := strings.NewReplacer("=", `\=`).Replace
 		for _, s := range plan.sites[1:] {

@@ -205,6 +205,11 @@ func gapIn(ends map[pg.LSN]bool, from, to, size pg.LSN) (gap Gap) {
 // CopyLabel is the backup label of clones, which distinguishes them from real backups.
 const CopyLabel = "pghad copy"
 
+// CopyStatusInterval is the option that makes pg_basebackup report its WAL position every second.
+// Its default of 10 s exceeds the wal_sender_timeout that pghad sets. The source does request a
+// reply before it times out, but on a slow link that request waits behind the WAL already sent.
+const CopyStatusInterval = "--status-interval=1"
+
 // BackedUp reports whether a base backup started in or after the segment that contains the given
 // LSN. It relies on the backup history files that PostgreSQL leaves in the primary's WAL directory,
 // and ignores clones.
