@@ -3,11 +3,14 @@ package pgctl
 import (
 	"context"
 	"fmt"
+	"slices"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
@@ -67,7 +70,32 @@ func (g *gate) closeGate(ctx context.Context) error {
 			return fmt.Errorf("could not close client access: %w", err)
 		}
 	}
+	if err := g.endLogins(ctx); err != nil {
+		return fmt.Errorf("could not terminate the logins in progress: %w", err)
+	}
 	return g.endClients(ctx, true)
+}
+
+// endLogins terminates the connections that have not authenticated yet. Each was forked with the access
+// rules of its time, so it would still be admitted, and pg_stat_activity does not show it until then.
+// A process handles the signal before its first statement, so there is no need to wait for its exit.
+func (g *gate) endLogins(ctx context.Context) error {
+	server := g.server.running()
+	if server == nil || g.server.isSessionless(ctx, server) {
+		return nil
+	}
+	// The processes are listed first, so that one which finishes its login meanwhile is left to endClients.
+	connections := process.Connections(server.pid)
+	return g.sessions.withProbe(ctx, "list the sessions", func(p *probe) error {
+		sessions, err := p.Rows(ctx, "SELECT pid FROM pg_stat_get_activity(NULL)")
+		if err != nil {
+			return err
+		}
+		process.Terminate(slices.DeleteFunc(connections, func(pid int) bool {
+			return slices.ContainsFunc(sessions, func(row []string) bool { return row[0] == strconv.Itoa(pid) })
+		}))
+		return nil
+	})
 }
 
 // gateIsOpen reports whether client access is known to be open.

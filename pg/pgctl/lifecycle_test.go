@@ -1,9 +1,13 @@
 package pgctl_test
 
 import (
+	"context"
+	"fmt"
+	"net"
 	"os"
 	"testing"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/pg"
@@ -108,6 +112,28 @@ func TestStandbyPromoteFollowRewind(t *testing.T) {
 
 // TestCloseGate verifies that a standby keeps streaming while client access is closed, and that a
 // promotion leaves client access closed.
+// PostgreSQL checks a connection against the rules that were loaded when it was accepted.
+func TestCloseGateEndsLoginsInProgress(t *testing.T) {
+	t.Parallel()
+	a := newPrimary(t, "a")
+	cfg, err := pgconn.ParseConfig(fmt.Sprintf("host=%s port=%d user=client dbname=postgres sslmode=disable", a.cfg.StateDir, a.cfg.Port))
+	require.NoError(t, err)
+	require.NoError(t, a.OpenGate(a.ctx()))
+	dial := cfg.DialFunc
+	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		early, err := dial(ctx, network, address)
+		require.NoError(t, err)
+		later, err := a.connect("client") // PostgreSQL accepts connections in order.
+		require.NoError(t, err)
+		require.NoError(t, later.Close(ctx))
+		require.NoError(t, a.CloseGate(ctx))
+		return early, nil
+	}
+	_, err = pgconn.ConnectConfig(a.ctx(), cfg)
+	require.Error(t, err, "the client must not be admitted")
+	require.Equal(t, pg.HealthAlive, a.status().Health)
+}
+
 func TestCloseGate(t *testing.T) {
 	t.Parallel()
 	a := newPrimary(t, "a")
