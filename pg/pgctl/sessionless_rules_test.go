@@ -226,3 +226,19 @@ func TestStoppedPromotionRequestsNothing(t *testing.T) {
 	require.NoFileExists(t, filepath.Join(b.cfg.DataDir, "promote"))
 	require.NotContains(t, b.log(), "received promote request")
 }
+
+// A controller does not know the upstreams that its predecessor has given the server.
+func TestAdoptedStandbyWithoutSessionsRestartsForAFence(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	a := newPrimary(t, "a")
+	b := newStandby(t, "b", a)
+	postmaster := b.status().Postgres
+	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate)) // Without a walreceiver, the standby looks fenced.
+	b.loseSessions()
+	require.NoError(t, b.Close())
+	b.open()
+	b.awaitSessionFailure(pg.SessionBroken)
+	require.NoError(t, b.Fence(b.ctx()))
+	require.NotEqual(t, postmaster, b.status().Postgres, "nothing else proves that it has left its upstream")
+}
