@@ -265,16 +265,21 @@ func (n *Node) configState() *record.ConfigState { return cmp.Or(n.settings.Conf
 // whenever the `config` record changes. Without that handler, it updates ignoredConfig instead.
 func (n *Node) reportConfig(info ConfigInfo) {
 	if n.cfg.Events.Config == nil {
-		n.ignoredConfig = nil
+		state := &record.ConfigState{Unsupported: true}
 		if config := info.Record.Value; len(config.Values) > 0 {
-			n.ignoredConfig = &record.ConfigState{Problem: operation.ConfigProblem(config.Version, "this agent does not support cluster-wide settings")}
-		} else if config.Version > 0 { // there is nothing to apply
-			n.ignoredConfig = &record.ConfigState{Version: config.Version, Nonce: config.Nonce}
+			state.Problem = operation.ConfigProblem(config.Version, "this agent does not support cluster-wide settings")
+		} else { // there is nothing to apply
+			state.Version = config.Version
+			state.Nonce = config.Nonce
 		}
+		n.ignoredConfig = state
 		return
 	}
 	if n.configReported && info.Record.Revision == n.configRevision {
 		return
+	}
+	if n.configReported {
+		n.leader.configChanged = n.cfg.Clock.Now()
 	}
 	n.configReported = true
 	n.configRevision = info.Record.Revision

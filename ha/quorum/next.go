@@ -83,14 +83,7 @@ func (v View) changeMode() (Step, bool) {
 	if v.Mode == "" || v.Mode == v.Recorded.Mode {
 		return Step{}, false
 	}
-	to := v.Recorded
-	to.Mode = v.Mode
-	if to.Mode == ModeAsync {
-		to = to.withK(0)
-	} else if v.Recorded.Mode == ModeAsync && len(to.Members) > 0 {
-		to.AwaitReplica = true
-		to.Inherited = ""
-	}
+	to := v.Recorded.InMode(v.Mode)
 	if err := to.Validate(); err != nil {
 		return Step{Kind: None, Why: "cannot record the requested mode: " + err.Error()}, true
 	}

@@ -13,6 +13,23 @@ func (c Config) WaitsForReplica(relaxed bool) bool {
 	return c.AwaitReplica && c.K == 0 && c.Mode != ModeAsync && !relaxed
 }
 
+// InMode returns the quorum after a change to the given mode. The empty mode changes nothing.
+func (c Config) InMode(mode Mode) Config {
+	if mode == "" || mode == c.Mode {
+		return c
+	}
+	leavesAsync := c.Mode == ModeAsync
+	c.Mode = mode
+	if mode == ModeAsync {
+		return c.withK(0)
+	}
+	if leavesAsync && len(c.Members) > 0 {
+		c.AwaitReplica = true
+		c.Inherited = ""
+	}
+	return c
+}
+
 // PrimarySetting returns the synchronous_standby_names with which the primary runs. It differs from
 // [Config.Setting] only while k is 0.
 func (c Config) PrimarySetting(relaxed bool) pg.SyncSetting {

@@ -51,6 +51,8 @@ type ConfigState struct {
 	// Pending lists the keys, cluster-wide or local, whose changes require an agent restart.
 	Pending []string `json:"pending,omitempty"`
 	Problem string   `json:"problem,omitempty"` // why the node has not applied a newer version
+	// Unsupported is true if the node's program never applies the cluster-wide configuration.
+	Unsupported bool `json:"unsupported,omitempty"`
 	// Settings identifies the values of the settings that should be equal on all nodes, by key. Most
 	// values are hashes. It is nil if the node does not publish its settings.
 	Settings map[string]string `json:"settings,omitempty"`

@@ -51,6 +51,10 @@ func (s *State) closed(v View) string {
 	if v.Now.Sub(s.Won) < v.Timing.AskEvery() {
 		return "not accepting connections yet: waiting for an isolated former primary to stop"
 	}
+	// The change may end async mode, and may be old: the node reads nothing during a long promotion.
+	if v.Quorum.Mode == quorum.ModeAsync && v.Now.Sub(v.ConfigChanged) < v.Timing.Observe {
+		return "not accepting connections yet: applying a change of the cluster-wide configuration"
+	}
 	// New, restored or upgraded data has no member yet, so a commit would have one copy.
 	if v.lacksReplica() {
 		return "not accepting connections until a replica has the data, because strict mode allows no commit with a single copy"
@@ -69,7 +73,11 @@ func (v View) clientAccessIsOpen() bool { return v.Server.GateOpen }
 // servesClients reports whether the server is a primary whose client access is open.
 func (v View) servesClients() bool { return v.Server.IsPrimary() && v.clientAccessIsOpen() }
 
-func (v View) lacksReplica() bool { return v.Quorum.WaitsForReplica(v.Relaxed) }
+// lacksReplica also judges the quorum in the configured mode. A new primary would otherwise acknowledge
+// commits by itself, although the user has left async mode long ago.
+func (v View) lacksReplica() bool {
+	return v.Quorum.WaitsForReplica(v.Relaxed) || v.Quorum.InMode(v.Mode).WaitsForReplica(v.Relaxed)
+}
 
 func syncView(server pg.Status) pg.SyncView {
 	return pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}
