@@ -25,6 +25,8 @@ func TestInstanceReportsEvents(t *testing.T) {
 	withInstances(t, func(t *testing.T, c *instances) {
 		c.create()
 		c.switchOverTo("b")
+		published, _ := c.Records().Member("a")
+		require.True(t, published.Config.Unsupported, "no handler applies the cluster-wide configuration")
 		require.ElementsMatch(t, []string{"office", "quorum", "gate", "switchover", "election", "start", "leaving"}, seen)
 	}, func(cfg *ha.InstanceConfig) {
 		cfg.Events = ha.Events{

@@ -332,6 +332,11 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) error {
 		e.app.sayf("No changes.")
 		return e.result(ctx, e.view.Record.Value.Version, changes, e.view)
 	}
+	appliesSettings := func(node admin.ConfigNode) bool { return !node.Unsupported }
+	// Removing all settings stays possible, because it ends the warning about rejected ones.
+	if len(after.Values()) > 0 && len(e.view.Nodes) > 0 && !slices.ContainsFunc(e.view.Nodes, appliesSettings) {
+		return &outcomeError{code: ExitRefused, err: errors.New("the agents of this cluster do not apply cluster-wide settings; nothing was changed; configure them in their own program")}
+	}
 	e.show(changes)
 	e.showValueWarnings(after)
 	e.showReplacedRules(after)

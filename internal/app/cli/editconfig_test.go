@@ -283,6 +283,29 @@ func TestEditConfigWaits(t *testing.T) {
 	require.Contains(t, got.err, "pghad: timed out after 1ms; version 4 was written, but these nodes have not applied it yet: ")
 }
 
+func TestEditConfigRefusesAgentsThatIgnoreIt(t *testing.T) {
+	t.Parallel()
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
+	ignores := stored.Member{Format: 1, Config: &record.ConfigState{Unsupported: true}}
+	s.Put(map[string]any{s.keys.Member("a"): ignores, s.keys.Member("b"): ignores, s.keys.Member("c"): ignores})
+	got := s.run(t.Context(), "edit-config", "--yes", "--set", "failover=manual")
+	require.Equal(t, 1, got.code, got.err)
+
+	s.Put(map[string]any{s.keys.Member("c"): stored.Member{Format: 1}})
+	got = s.run(t.Context(), "edit-config", "--yes", "--set", "failover=manual")
+	require.Zero(t, got.code, got.err)
+	require.Contains(t, got.out, "version 1")
+}
+
+func TestRestartRefusesANodeWithoutAnAPI(t *testing.T) {
+	t.Parallel()
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
+	s.Put(map[string]any{s.keys.Member("c"): stored.Member{Format: 1}})
+	got := s.run(t.Context(), "restart", "--yes", "c")
+	require.Equal(t, 1, got.code, got.err)
+	require.Contains(t, got.err, "api.listen")
+}
+
 // TestEditConfigTriesParameters verifies that, on a node's host, PostgreSQL validates parameters
 // before they are stored.
 func TestEditConfigTriesParameters(t *testing.T) {

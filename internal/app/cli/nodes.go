@@ -167,6 +167,9 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 		if restartsPending && errors.Is(err, errNoNodes) && len(records.Members) > 0 {
 			return a.print("no running node that matches needs a restart\n")
 		}
+		if err == nil && cmd.Name() != "reload" {
+			err = requireAPIs(r.nodes)
+		}
 		if err != nil {
 			return &outcomeError{code: ExitRefused, err: err}
 		}
@@ -190,6 +193,16 @@ func (a *app) onNodes(flags *nodeFlags, work func(context.Context, *nodeRun) err
 }
 
 var errNoNodes = errors.New("no nodes match the given filters; nothing was changed")
+
+// requireAPIs returns an error if one of the nodes cannot receive requests.
+func requireAPIs(nodes []stored.Host) error {
+	for _, node := range nodes {
+		if node.Value.APIURL == "" {
+			return fmt.Errorf("%s has no REST API address; set api.listen on that node, or API in its Go program", node.Name)
+		}
+	}
+	return nil
+}
 
 // withoutWitnesses removes the witnesses from the members. It fails if one of them is named.
 func withoutWitnesses(records stored.Cluster, names []string) (stored.Cluster, error) {
@@ -281,8 +294,8 @@ func (r *nodeRun) ask(ctx context.Context, node stored.Host, path string, body a
 }
 
 func (r *nodeRun) request(ctx context.Context, node stored.Host, method, path string, body any) error {
-	if node.Value.APIURL == "" {
-		return fmt.Errorf("%s has no REST API address; set api.listen on that node", node.Name)
+	if err := requireAPIs([]stored.Host{node}); err != nil {
+		return err
 	}
 	return r.send(ctx, ha.Peer{Name: node.Name, APIURL: node.Value.APIURL}, method, path, body, nil)
 }
