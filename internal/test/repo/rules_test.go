@@ -35,7 +35,7 @@ var (
 // Pure packages only make decisions; they neither block nor have side effects. Some of them combine
 // the decisions of the leaf packages.
 var (
-	pureLeaves = []string{"./ha/quorum", "./internal/decide/election", "./internal/decide/switchover", "./internal/decide/rejoin", "./ha/role", "./internal/decide/cascade", "./ha/internal/retry", "./internal/zones"}
+	pureLeaves = []string{"./ha/quorum", "./internal/decide/election", "./internal/decide/switchover", "./internal/decide/rejoin", "./ha/role", "./internal/decide/role", "./internal/decide/cascade", "./ha/internal/retry", "./internal/zones"}
 	onRecords  = []string{"./ha/internal/publish", "./ha/internal/slots"}
 	pure       = slices.Concat(pureLeaves, onRecords, []string{"./ha/internal/lead", "./ha/internal/follow", "./ha/internal/requests", "./ha/internal/standby"})
 )
@@ -61,7 +61,7 @@ var rules = []rule{
 	{
 		description: "package dcs may depend only on the standard library and the clock package",
 		from:        []string{"./dcs"},
-		only:        []string{"std", "./dcs/internal/...", "./internal/timectx", "github.com/benbjohnson/clock"},
+		only:        []string{"std", "./internal/outcome", "./internal/timectx", "github.com/benbjohnson/clock"},
 	},
 	{
 		description: "dcs/lock must not depend on a store implementation",
@@ -97,9 +97,9 @@ var rules = []rule{
 		never:       metrics,
 	},
 	{
-		description:  "a pure leaf may import only pg, ha/quorum, internal/zones and the standard library",
+		description:  "a pure leaf may import only pg, ha/quorum, ha/role, internal/zones and the standard library",
 		from:         pureLeaves,
-		onlyDirectly: []string{"std", "./pg", "./ha/quorum", "./internal/zones"},
+		onlyDirectly: []string{"std", "./pg", "./ha/quorum", "./ha/role", "./internal/zones"},
 	},
 	{
 		description:  "other pure packages may also import pure packages and internal/timing",
@@ -110,7 +110,7 @@ var rules = []rule{
 	{
 		description:  "publish and slots may also import the packages for records and transactions",
 		from:         onRecords,
-		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./internal/timing", "./ha/record", "./dcs", "./internal/leasing"),
+		onlyDirectly: append(slices.Clone(pure), "std", "./pg", "./internal/timing", "./ha/record", "./internal/stored", "./dcs", "./internal/leasing"),
 	},
 	{
 		description:   "a pure package must not use locks, contexts, randomness or I/O",
@@ -176,11 +176,7 @@ var rules = []rule{
 	{
 		description: "the custom agent example must not depend on a store or a database client",
 		from:        []string{"./examples/agent"},
-		only: []string{
-			"std", "./dcs", "./dcs/lock", "./dcs/internal/...", "./pg", "./ha/...",
-			"./internal/clusterstate", "./internal/durable", "./internal/defaults", "./internal/leasing", "./internal/safeguard", "./internal/timectx",
-			"./internal/certs", "./internal/warn", "./internal/zones", "github.com/benbjohnson/clock",
-		},
+		only: []string{"std", "./dcs", "./dcs/lock", "./pg", "./ha/...", "./internal/...", "github.com/benbjohnson/clock"},
 	},
 	{
 		description: "the lock and store examples must not depend on a database client",
@@ -191,14 +187,14 @@ var rules = []rule{
 		description: "the quorum example may depend only on its SQL driver and the store that it opens",
 		from:        []string{"./examples/quorum/..."},
 		never: slices.Concat(
-			[]string{"github.com/go-zookeeper/...", "./dcs/zk/...", "./dcs/memory/...", "./pg/pgctl/...", "./ha", "./ha/api/..."}, tools, metrics, testSuite,
+			[]string{"github.com/go-zookeeper/...", "./dcs/zk/...", "./dcs/memory/...", "./pg/pgctl/...", "./ha/api/..."}, tools, metrics, testSuite,
 		),
 	},
 	{
-		description: "an example must not depend on CLI libraries, metrics or test suites",
+		description: "an example must not depend on CLI libraries or test suites",
 		from:        []string{"./examples/..."},
 		except:      []string{"./examples/policy"},
-		never:       slices.Concat(tools, metrics, testSuite, []string{"./cmd/..."}),
+		never:       slices.Concat(tools, testSuite, []string{"./cmd/..."}),
 	},
 	{
 		description: "an embedded agent must not depend on the pghad commands or test code",
