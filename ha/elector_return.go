@@ -34,10 +34,10 @@ func (e *Elector) mayReturn(now Records) error {
 	return nil
 }
 
-// returnToOffice lets the recorded primary reacquire the leader lock without an election, for example after a
-// store outage. It uses one transaction, which fails if another node holds the lock or has won an
-// election. The result is a new term on the same timeline. If an election is open, the term takes
-// its ID, so that nodes that are isolated for it can follow again.
+// returnToOffice lets the recorded primary reacquire the leader lock without an election, for
+// example after a store outage. It uses one transaction, which fails if another node holds the lock
+// or has won an election. The result is a new term on the same timeline. If an election is open,
+// the term takes its ID, so that nodes that are isolated for it can follow again.
 func (e *Elector) returnToOffice(ctx context.Context, now Records) (*Office, error) {
 	if err := e.mayReturn(now); err != nil {
 		return nil, fmt.Errorf("could not resume leadership: %w", err)

@@ -40,7 +40,7 @@ const (
 	ExitPause Exit = "pause"
 	// ExitKeep leaves the server running and the locks in place until they expire. A Node that is
 	// started with the same Disk before then takes over both without affecting clients. It is
-	// intended for servers that run under a guard (see [DeadlineSetter]), which stops the primary
+	// intended for servers that run under a guard (see pg.FeatureGuard), which stops the primary
 	// if the agent does not return.
 	ExitKeep Exit = "keep"
 )

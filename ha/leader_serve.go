@@ -174,7 +174,8 @@ func (l *leader) track(ctx context.Context, seen QuorumSeen) (busy bool, err err
 	return l.afterTrackerStep(ctx, trackerStep{seen, report, err})
 }
 
-// afterTrackerStep applies the result of a tracker's step to the term, and returns the results of track.
+// afterTrackerStep applies the result of a tracker's step to the term, and returns the results of
+// track.
 func (l *leader) afterTrackerStep(ctx context.Context, step trackerStep) (busy bool, err error) {
 	term := l.activeTerm
 	report := step.report

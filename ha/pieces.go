@@ -54,8 +54,8 @@ var ErrHeld = lock.ErrHeld
 var ErrClosed = lock.ErrClosed
 
 // PostgresController controls the local PostgreSQL server: it starts, stops, isolates, promotes,
-// rewinds and clones it. pgctl.New returns a controller for a real server, and package pg/pgtest
-// provides a modeled one. Each method verifies its result before it returns, and can be retried.
+// rewinds and clones it. pgctl.New returns a controller for a real server, and a Fixture of package
+// ha/hatest has modeled ones. Each method verifies its result before it returns, and can be retried.
 //
 // An [Instance] makes these calls in a safe order, so do not change its server directly. For the
 // methods, run "go doc github.com/pghad/pghad/pg Controller", or see [pg.Controller].

@@ -22,9 +22,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// DefaultAdmissionLag is the default maximum lag, in bytes, at which a replica is added to the
+// defaultAdmissionLag is the default maximum lag, in bytes, at which a replica is added to the
 // quorum. It equals one WAL segment.
-const DefaultAdmissionLag = 16 << 20
+const defaultAdmissionLag = 16 << 20
 
 // maxConsecutiveSteps limits the work in one call of Step, because the primary has other duties.
 const maxConsecutiveSteps = 8
@@ -82,7 +82,7 @@ type QuorumTrackerConfig struct {
 	MaxK    int // upper limit of k; k never exceeds half of the members, rounded up
 
 	RemovalDelay time.Duration // how long a member may be down before it is removed; defaults to timing.DefaultRemovalDelay
-	MaxLag       uint64        // maximum lag in bytes for adding a replica; defaults to DefaultAdmissionLag
+	MaxLag       uint64        // maximum lag in bytes for adding a replica; defaults to 16 MiB
 	Request      time.Duration // timeout of one request to the store or server; defaults to timing.DefaultRequest
 
 	Clock  clock.Clock  // defaults to the real clock
@@ -158,7 +158,7 @@ func NewQuorumTracker(cfg QuorumTrackerConfig) (*QuorumTracker, error) {
 		cfg.RemovalDelay = timing.DefaultRemovalDelay
 	}
 	if cfg.MaxLag == 0 {
-		cfg.MaxLag = DefaultAdmissionLag
+		cfg.MaxLag = defaultAdmissionLag
 	}
 	if cfg.Request == 0 {
 		cfg.Request = timing.DefaultRequest

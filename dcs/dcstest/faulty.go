@@ -22,9 +22,10 @@ func Faulty(s dcs.Store, link *Link) dcs.Store { return newFaulty(s, link) }
 // implementation, and inside a testing/synctest bubble. Delays use the real clock, which is the
 // fake clock inside a bubble.
 //
-// A Faulty store still satisfies the dcs contract, provided that callFault.Fail and callFault.Answer do.
-// Closing it cancels all calls in progress and closes s. As with real stores, it is unspecified
-// whether a call succeeds if its reply arrives at the instant its context is done.
+// A Faulty store still satisfies the dcs contract, provided that callFault.Fail and
+// callFault.Answer do. Closing it cancels all calls in progress and closes s. As with real stores,
+// it is unspecified whether a call succeeds if its reply arrives at the instant its context is
+// done.
 func newFaulty(s dcs.Store, in injector) dcs.Store {
 	f := &faulty{inner: s, injector: in, clock: clock.New(), calls: map[callKind]int{}}
 	f.ctx, f.cancel = context.WithCancel(context.Background())

@@ -126,5 +126,6 @@ func (cl *client) Close() error {
 	return nil
 }
 
-// InMemory marks this store for admin.Inspect, because its records may describe servers that do not exist.
+// InMemory marks this store for admin.Inspect, because its records may describe servers that do not
+// exist.
 func (*client) InMemory() {}

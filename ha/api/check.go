@@ -113,32 +113,32 @@ func parseBytes(text string) (uint64, error) {
 
 // evaluate computes the health check results at the given time.
 func (h Health) evaluate(now time.Time, l limits) checkResults {
-	s := h.Server
+	s := h.server
 	alive := s.Health == pg.HealthAlive
 	a := checkResults{
 		primary: h.isPrimary(now),
-		running: alive && !h.Witness, // load balancers use /health too
-		live:    !h.Hangs || h.Maintenance,
+		running: alive && !h.witness, // load balancers use /health too
+		live:    !h.hangs || h.maintenance,
 	}
 	acceptsReads := s.Role == pg.RoleStandby && s.GateOpen && !s.NoSessions
-	inService := a.running && !h.Hangs && !h.Leaving
-	followsCluster := !h.Diverged && !h.ReplayStopped
-	standby := acceptsReads && inService && followsCluster && !h.Miscollated
+	inService := a.running && !h.hangs && !h.leaving
+	followsCluster := !h.diverged && !h.replayStopped
+	standby := acceptsReads && inService && followsCluster && !h.miscollated
 	lag, known := h.lag(now, false)
 	recordsAreFresh := h.recordsAreFresh(now)
-	a.standby = standby && h.StandbyLeader && recordsAreFresh
-	takesLoad := h.Tags["noloadbalance"] != true
+	a.standby = standby && h.standbyLeader && recordsAreFresh
+	takesLoad := h.tags["noloadbalance"] != true
 	withinLag := !l.limited || known && lag <= l.lag
 	inRequestedState := l.replication == "" || l.replication == h.replicationState()
 	matchesQuery := withinLag && inRequestedState
 	isReplica := standby && !a.standby
 	a.replica = isReplica && takesLoad && matchesQuery
 	if recordsAreFresh {
-		a.sync = h.Member && h.Mode == quorum.ModeSync
-		a.quorum = h.Member && h.Mode == quorum.ModeQuorum
+		a.sync = h.member && h.mode == quorum.ModeSync
+		a.quorum = h.member && h.mode == quorum.ModeQuorum
 		a.async = !a.sync && !a.quorum
 	}
-	most := h.MaxLag
+	most := h.maxLag
 	if l.limited {
 		most = l.lag
 	}
@@ -150,32 +150,32 @@ func (h Health) evaluate(now time.Time, l limits) checkResults {
 
 // recordsAreFresh reports whether the node has read the store within the last TTL.
 func (h Health) recordsAreFresh(now time.Time) bool {
-	return !h.SeenStore.IsZero() && now.Sub(h.SeenStore) < h.TTL
+	return !h.seenStore.IsZero() && now.Sub(h.seenStore) < h.ttl
 }
 
 // isPrimary reports whether the node accepts writes: its write lease is valid, and its server is a
 // primary that is open to clients.
 func (h Health) isPrimary(now time.Time) bool {
-	s := h.Server
-	hasWriteLease := now.Before(h.WritableUntil)
-	openToClients := s.GateOpen && !h.Leaving && !h.PoolerClosed
+	s := h.server
+	hasWriteLease := now.Before(h.writableUntil)
+	openToClients := s.GateOpen && !h.leaving && !h.PoolerClosed
 	switch {
-	case !hasWriteLease || !openToClients || h.CannotCommit:
+	case !hasWriteLease || !openToClients || h.cannotCommit:
 		return false
 	case s.Health == pg.HealthAlive:
 		return s.Role == pg.RolePrimary
-	case h.Unobserved:
+	case h.unobserved:
 		return true
 	}
 	// A single failed probe does not prove that the server is down.
-	brieflyUnknown := !s.UnknownSince.IsZero() && now.Sub(s.UnknownSince) < h.TTL/2
-	return h.Admitted && s.Process == pg.ProcessRunning && brieflyUnknown
+	brieflyUnknown := !s.UnknownSince.IsZero() && now.Sub(s.UnknownSince) < h.ttl/2
+	return h.admitted && s.Process == pg.ProcessRunning && brieflyUnknown
 }
 
 // lag returns a standby's replication lag in bytes, and whether that value is reliable.
 func (h Health) lag(now time.Time, received bool) (behind uint64, known bool) {
-	s := h.Server
-	most := max(h.LeaderLSN, s.Replayed)
+	s := h.server
+	most := max(h.leaderLSN, s.Replayed)
 	has := s.Replayed
 	if s.ReceivedValid {
 		most = max(most, s.Received)
@@ -183,13 +183,13 @@ func (h Health) lag(now time.Time, received bool) (behind uint64, known bool) {
 			has = max(has, s.Received)
 		}
 	}
-	fresh := h.recordsAreFresh(now) && h.LeaderLSN > 0
+	fresh := h.recordsAreFresh(now) && h.leaderLSN > 0
 	return uint64(most - has), fresh || s.Streams()
 }
 
 // replicationState returns Patroni's replication_state, or "" if the server is not streaming.
 func (h Health) replicationState() string {
-	if h.Server.Role == pg.RoleStandby && h.Server.Streams() {
+	if h.server.Role == pg.RoleStandby && h.server.Streams() {
 		return "streaming"
 	}
 	return ""
@@ -198,7 +198,7 @@ func (h Health) replicationState() string {
 // tagged reports whether the node has all of the requested tags.
 func (h Health) tagged(asked map[string]string) bool {
 	for name, want := range asked {
-		has, there := h.Tags[name]
+		has, there := h.tags[name]
 		text, isText := has.(string)
 		if !isText {
 			text = strings.ToLower(fmt.Sprint(has))

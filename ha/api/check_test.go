@@ -23,13 +23,13 @@ var noon = time.Date(2026, 1, 2, 12, 0, 0, 0, time.UTC)
 // healthyPrimary returns the Health of a primary that accepts writes.
 func healthyPrimary() Health {
 	return Health{
-		Cluster: "orders", Name: "a", Version: "1.0",
-		Server: pg.Status{
+		cluster: "orders", name: "a", version: "1.0",
+		server: pg.Status{
 			Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true, Flushed: 5 << 20,
 			Senders: []pg.Walsender{{Name: "b.1", State: "streaming", Sync: "quorum", Priority: 1}},
 		},
-		WritableUntil: noon.Add(time.Second), Admitted: true,
-		SeenStore: noon.Add(-time.Second), TTL: 10 * time.Second, Leader: "a", LeaderLSN: 5 << 20, Mode: quorum.ModeQuorum, MaxLag: 1 << 20,
+		writableUntil: noon.Add(time.Second), admitted: true,
+		seenStore: noon.Add(-time.Second), ttl: 10 * time.Second, Leader: "a", leaderLSN: 5 << 20, mode: quorum.ModeQuorum, maxLag: 1 << 20,
 	}
 }
 
@@ -37,13 +37,13 @@ func healthyPrimary() Health {
 // received half of the missing WAL.
 func healthyReplica() Health {
 	return Health{
-		Cluster: "orders", Name: "b", Version: "1.0",
-		Server: pg.Status{
+		cluster: "orders", name: "b", version: "1.0",
+		server: pg.Status{
 			Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RoleStandby, GateOpen: true,
 			Replayed: 4 << 20, Received: 4<<20 + 512<<10, ReceivedValid: true, Receiver: &pg.Receiver{State: "streaming"},
 		},
-		SeenStore: noon.Add(-time.Second), TTL: 10 * time.Second, Leader: "a", LeaderLSN: 5 << 20, Mode: quorum.ModeQuorum, Member: true,
-		MaxLag: 1 << 20, Tags: map[string]any{"zone": "x", "clonefrom": true, "failover_priority": 1},
+		seenStore: noon.Add(-time.Second), ttl: 10 * time.Second, Leader: "a", leaderLSN: 5 << 20, mode: quorum.ModeQuorum, member: true,
+		maxLag: 1 << 20, tags: map[string]any{"zone": "x", "clonefrom": true, "failover_priority": 1},
 	}
 }
 
@@ -63,57 +63,57 @@ func TestChecks(t *testing.T) {
 		want   string
 	}{
 		{"primary", healthyPrimary, func(*Health) {}, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
-		{"primary during a store outage", healthyPrimary, func(h *Health) { h.SeenStore = noon.Add(-time.Hour) }, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
-		{"primary with an expired write lease", healthyPrimary, func(h *Health) { h.WritableUntil = noon }, "/health /liveness"},
-		{"primary without a write lease", healthyPrimary, func(h *Health) { h.WritableUntil = time.Time{} }, "/health /liveness"},
-		{"primary that is about to be stopped for a switchover", healthyPrimary, func(h *Health) { h.Leaving = true }, "/health /liveness"},
+		{"primary during a store outage", healthyPrimary, func(h *Health) { h.seenStore = noon.Add(-time.Hour) }, primaryPaths + " " + readPaths + " /health /liveness /readiness"},
+		{"primary with an expired write lease", healthyPrimary, func(h *Health) { h.writableUntil = noon }, "/health /liveness"},
+		{"primary without a write lease", healthyPrimary, func(h *Health) { h.writableUntil = time.Time{} }, "/health /liveness"},
+		{"primary that is about to be stopped for a switchover", healthyPrimary, func(h *Health) { h.leaving = true }, "/health /liveness"},
 		{"primary whose pooler is being opened", healthyPrimary, func(h *Health) { h.PoolerClosed = true }, "/health /liveness"},
-		{"preserved or stray replica", healthyReplica, func(h *Health) { h.Diverged = true }, "/health /liveness"},
-		{"replica with another collation version", healthyReplica, func(h *Health) { h.Miscollated = true }, "/health /liveness"},
-		{"replica that has stopped replaying", healthyReplica, func(h *Health) { h.ReplayStopped = true }, "/health /liveness"},
-		{"replica that is about to be stopped", healthyReplica, func(h *Health) { h.Leaving = true }, "/health /liveness"},
-		{"primary not yet open to clients", healthyPrimary, func(h *Health) { h.Server.GateOpen = false }, "/health /liveness"},
+		{"preserved or stray replica", healthyReplica, func(h *Health) { h.diverged = true }, "/health /liveness"},
+		{"replica with another collation version", healthyReplica, func(h *Health) { h.miscollated = true }, "/health /liveness"},
+		{"replica that has stopped replaying", healthyReplica, func(h *Health) { h.replayStopped = true }, "/health /liveness"},
+		{"replica that is about to be stopped", healthyReplica, func(h *Health) { h.leaving = true }, "/health /liveness"},
+		{"primary not yet open to clients", healthyPrimary, func(h *Health) { h.server.GateOpen = false }, "/health /liveness"},
 		{
 			"primary briefly unresponsive", healthyPrimary,
 			func(h *Health) {
-				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
+				h.server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
 			},
 			primaryPaths + " " + readPaths + " /liveness /readiness",
 		},
 		{
 			"primary unresponsive for half a TTL", healthyPrimary,
 			func(h *Health) {
-				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-5 * time.Second)}
+				h.server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-5 * time.Second)}
 			},
 			"/liveness",
 		},
 		{
 			"unresponsive before it was opened to clients", healthyPrimary,
 			func(h *Health) {
-				h.Admitted = false
-				h.Server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
+				h.admitted = false
+				h.server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, GateOpen: true, UnknownSince: noon.Add(-time.Second)}
 			},
 			"/liveness",
 		},
 		{"primary whose server has crashed", healthyPrimary, func(h *Health) {
-			h.Server = pg.Status{Process: pg.ProcessCrashed, Health: pg.HealthDead, GateOpen: true}
+			h.server = pg.Status{Process: pg.ProcessCrashed, Health: pg.HealthDead, GateOpen: true}
 		}, "/liveness"},
 		{"quorum standby", healthyReplica, func(*Health) {}, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
-		{"sync standby", healthyReplica, func(h *Health) { h.Mode = quorum.ModeSync }, replicaPaths + " /sync /synchronous /read-only-sync /read-only-synchronous /health /liveness /readiness"},
-		{"asynchronous standby", healthyReplica, func(h *Health) { h.Member = false }, replicaPaths + " /async /asynchronous /health /liveness /readiness"},
-		{"leader of a standby cluster", healthyReplica, func(h *Health) { h.Leader, h.StandbyLeader, h.Member, h.Mode = "b", true, false, "" }, "/leader /standby-leader /standby_leader /read-only /health /liveness /readiness"},
+		{"sync standby", healthyReplica, func(h *Health) { h.mode = quorum.ModeSync }, replicaPaths + " /sync /synchronous /read-only-sync /read-only-synchronous /health /liveness /readiness"},
+		{"asynchronous standby", healthyReplica, func(h *Health) { h.member = false }, replicaPaths + " /async /asynchronous /health /liveness /readiness"},
+		{"leader of a standby cluster", healthyReplica, func(h *Health) { h.Leader, h.standbyLeader, h.member, h.mode = "b", true, false, "" }, "/leader /standby-leader /standby_leader /read-only /health /liveness /readiness"},
 		{"standby leader during a store outage", healthyReplica, func(h *Health) {
-			h.Leader, h.StandbyLeader, h.SeenStore = "b", true, noon.Add(-time.Hour)
+			h.Leader, h.standbyLeader, h.seenStore = "b", true, noon.Add(-time.Hour)
 		}, replicaPaths + " /health /liveness /readiness"},
-		{"standby about to be promoted", healthyReplica, func(h *Health) { h.WritableUntil = noon.Add(time.Second) }, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
-		{"standby during a store outage", healthyReplica, func(h *Health) { h.SeenStore = noon.Add(-10 * time.Second) }, replicaPaths + " /health /liveness /readiness"},
-		{"standby that does not stream", healthyReplica, func(h *Health) { h.Server.Receiver = nil }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
-		{"standby with noloadbalance", healthyReplica, func(h *Health) { h.Tags["noloadbalance"] = true }, "/health /liveness /readiness"},
-		{"standby that is far behind", healthyReplica, func(h *Health) { h.MaxLag = 1<<20 - 1 }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
-		{"standby whose agent hangs", healthyReplica, func(h *Health) { h.Hangs = true }, "/health"},
-		{"standby whose agent hangs in maintenance mode", healthyReplica, func(h *Health) { h.Hangs, h.Maintenance = true, true }, "/health /liveness"},
-		{"witness", healthyReplica, func(h *Health) { h.Witness = true }, "/liveness"},
-		{"witness outside the quorum", healthyReplica, func(h *Health) { h.Witness, h.Member = true, false }, "/liveness"},
+		{"standby about to be promoted", healthyReplica, func(h *Health) { h.writableUntil = noon.Add(time.Second) }, replicaPaths + " /quorum /read-only-quorum /health /liveness /readiness"},
+		{"standby during a store outage", healthyReplica, func(h *Health) { h.seenStore = noon.Add(-10 * time.Second) }, replicaPaths + " /health /liveness /readiness"},
+		{"standby that does not stream", healthyReplica, func(h *Health) { h.server.Receiver = nil }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
+		{"standby with noloadbalance", healthyReplica, func(h *Health) { h.tags["noloadbalance"] = true }, "/health /liveness /readiness"},
+		{"standby that is far behind", healthyReplica, func(h *Health) { h.maxLag = 1<<20 - 1 }, replicaPaths + " /quorum /read-only-quorum /health /liveness"},
+		{"standby whose agent hangs", healthyReplica, func(h *Health) { h.hangs = true }, "/health"},
+		{"standby whose agent hangs in maintenance mode", healthyReplica, func(h *Health) { h.hangs, h.maintenance = true, true }, "/health /liveness"},
+		{"witness", healthyReplica, func(h *Health) { h.witness = true }, "/liveness"},
+		{"witness outside the quorum", healthyReplica, func(h *Health) { h.witness, h.member = true, false }, "/liveness"},
 		{"unknown state", func() Health { return Health{} }, func(*Health) {}, "/liveness"},
 	}
 	for _, tt := range tests {
@@ -147,8 +147,8 @@ func TestNoPrimaryWithoutWriteLease(t *testing.T) {
 						for _, admitted := range both {
 							for _, since := range []time.Time{{}, noon.Add(-time.Second), noon.Add(-time.Hour)} {
 								h := healthyPrimary()
-								h.WritableUntil, h.Admitted = until, admitted
-								h.Server = pg.Status{Process: process, Health: health, Role: role, GateOpen: gate, UnknownSince: since}
+								h.writableUntil, h.admitted = until, admitted
+								h.server = pg.Status{Process: process, Health: health, Role: role, GateOpen: gate, UnknownSince: since}
 								a := h.evaluate(noon, limits{})
 								count++
 								serves := health == pg.HealthAlive && role == pg.RolePrimary
@@ -180,13 +180,13 @@ func TestCheckLimits(t *testing.T) {
 		{"lag=1023kB", nil, false},
 		{"lag=0.5MB", nil, false},
 		{"lag=", nil, true},
-		{"lag=1MB", func(h *Health) { h.SeenStore = time.Time{} }, true},                          // lag is known from the stream
-		{"lag=1MB", func(h *Health) { h.Server.Receiver = nil }, true},                            // lag is known from the store
-		{"lag=1TB", func(h *Health) { h.SeenStore, h.Server.Receiver = time.Time{}, nil }, false}, // lag is unknown
-		{"", func(h *Health) { h.SeenStore, h.Server.Receiver = time.Time{}, nil }, true},
+		{"lag=1MB", func(h *Health) { h.seenStore = time.Time{} }, true},                          // lag is known from the stream
+		{"lag=1MB", func(h *Health) { h.server.Receiver = nil }, true},                            // lag is known from the store
+		{"lag=1TB", func(h *Health) { h.seenStore, h.server.Receiver = time.Time{}, nil }, false}, // lag is unknown
+		{"", func(h *Health) { h.seenStore, h.server.Receiver = time.Time{}, nil }, true},
 		{"replication_state=streaming", nil, true},
 		{"replication_state=stream", nil, false},
-		{"replication_state=streaming", func(h *Health) { h.Server.Receiver = nil }, false},
+		{"replication_state=streaming", func(h *Health) { h.server.Receiver = nil }, false},
 		{"tag_zone=x", nil, true},
 		{"tag_zone=x&tag_clonefrom=true&tag_failover_priority=1", nil, true},
 		{"tag_zone=x&tag_clonefrom=false", nil, false},

@@ -39,8 +39,8 @@ type ClientConfig struct {
 	// Timeout limits a promise request or probe, unless its context expires earlier. The default is
 	// 5 seconds.
 	Timeout time.Duration
-	// DialTimeout limits a connection attempt, including the TLS handshake. The default is Timeout.
-	DialTimeout time.Duration
+	// dialTimeout limits a connection attempt, including the TLS handshake. The default is Timeout.
+	dialTimeout time.Duration
 
 	Clock clock.Clock // nil means the system clock
 }
@@ -67,8 +67,8 @@ func NewClient(cfg ClientConfig) *Client {
 	if cfg.Timeout <= 0 {
 		cfg.Timeout = defaultClientTimeout
 	}
-	if cfg.DialTimeout <= 0 {
-		cfg.DialTimeout = cfg.Timeout
+	if cfg.dialTimeout <= 0 {
+		cfg.dialTimeout = cfg.Timeout
 	}
 	if cfg.Clock == nil {
 		cfg.Clock = clock.New()
@@ -102,7 +102,7 @@ func (c *Client) Close() {
 // dialer returns a Dialer with its own timeout, because a connection attempt can outlive the
 // request that started it.
 func (c *Client) dialer() *net.Dialer {
-	return &net.Dialer{Timeout: c.cfg.DialTimeout, KeepAlive: keepAlive}
+	return &net.Dialer{Timeout: c.cfg.dialTimeout, KeepAlive: keepAlive}
 }
 
 // dialTLS opens a TLS connection with the current credentials.
@@ -115,8 +115,8 @@ func (c *Client) dialTLS(ctx context.Context, network, address string) (net.Conn
 	return dialer.DialContext(ctx, network, address)
 }
 
-// AskPromise requests a promise from a node; see [ha.API]. It uses only the scheme, host and port of the peer's APIURL. An
-// error names the peer, its address and the cause of the failure.
+// AskPromise requests a promise from a node; see [ha.API]. It uses only the scheme, host and port
+// of the peer's APIURL. An error names the peer, its address and the cause of the failure.
 func (c *Client) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequest) (ha.Promise, error) {
 	promise, err := c.askPromise(ctx, peer, ask)
 	if err != nil {

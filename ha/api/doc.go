@@ -19,8 +19,8 @@
 //
 // With a HealthReporter, the Handler serves GET, HEAD and OPTIONS for Patroni's paths: /primary,
 // /replica and the others listed in docs/rest.md. The status is 200 or 503 and is computed from
-// memory. NodeHealth adapts an *ha.Node; other agents fill in Health themselves. A node is never
-// reported as the primary after its Health.WritableUntil.
+// memory. NodeHealth adapts an *ha.Node or an *ha.Instance. A node is never reported as the primary
+// after its write lease has expired.
 //
 // GET /watch is a long poll for the current primary and its state, for connection pools. Like the
 // health checks, it needs no password. Its connections have their own limit; see

@@ -17,68 +17,69 @@ type HealthReporter interface {
 	Health() Health
 }
 
-// Health is the input to the health checks. Times are on the Handler's clock.
+// Health is the input to the health checks, which [NodeHealth] derives from a node's status.
+// Times are on the Handler's clock.
 type Health struct {
-	Cluster string
-	Name    string
-	Version string // the agent's version
+	cluster string
+	name    string
+	version string // the agent's version
 
-	// Server is the result of the most recent check of PostgreSQL.
-	Server pg.Status
-	// Copying is true while the data directory is being cloned or rewound.
-	Copying bool
-	// WritableUntil is when the write lease expires unless it is renewed. It is zero if the node
+	// server is the result of the most recent check of PostgreSQL.
+	server pg.Status
+	// copying is true while the data directory is being cloned or rewound.
+	copying bool
+	// writableUntil is when the write lease expires unless it is renewed. It is zero if the node
 	// has no write lease. A node without a valid write lease is never reported as the primary.
-	WritableUntil time.Time
-	// Term is the term in which this node is the leader, or zero.
-	Term uint64
-	// Admitted is true if the server has been opened to clients since the node acquired the write
+	writableUntil time.Time
+	// term is the term in which this node is the leader, or zero.
+	term uint64
+	// admitted is true if the server has been opened to clients since the node acquired the write
 	// lease. If such a server stops responding, it is still reported as the primary for TTL/2.
-	Admitted bool
-	// Unobserved lifts that limit; see ha.NodeStatus.Unobserved.
-	Unobserved bool
-	// Leaving is true if the server is being drained or stopped for planned work, such as a
+	admitted bool
+	// unobserved lifts that limit; see ha.NodeStatus.Unobserved.
+	unobserved bool
+	// leaving is true if the server is being drained or stopped for planned work, such as a
 	// switchover. It is then reported neither as the primary nor as a replica.
-	Leaving bool
+	leaving bool
 	// PoolerClosed is true while a connection pooler in front of the server is still being opened.
 	// The node is not reported as the primary until then.
 	PoolerClosed bool
-	// CannotCommit is true if the primary has been unable to commit for TTL/2. It is then no longer
+	// cannotCommit is true if the primary has been unable to commit for TTL/2. It is then no longer
 	// reported as the primary.
-	CannotCommit bool
-	// Diverged is true if the node's data may differ from the cluster's. It is then not reported as a
+	cannotCommit bool
+	// diverged is true if the node's data may differ from the cluster's. It is then not reported as a
 	// replica or as the standby leader.
-	Diverged bool
-	// ReplayStopped is true if the server is a standby whose data no longer changes, because it has
+	diverged bool
+	// replayStopped is true if the server is a standby whose data no longer changes, because it has
 	// stopped replaying WAL. It is then not reported as a replica or as the standby leader.
-	ReplayStopped bool
-	// Miscollated is true if queries can miss rows on this standby but not on the primary, because the
+	replayStopped bool
+	// miscollated is true if queries can miss rows on this standby but not on the primary, because the
 	// hosts have different collation versions.
-	Miscollated bool
-	// Witness is true if the node stores only WAL. It then passes no health check except /liveness.
-	Witness bool
-	// Hangs is true if the agent is stuck and should be restarted.
-	Hangs bool
+	miscollated bool
+	// witness is true if the node stores only WAL. It then passes no health check except /liveness.
+	witness bool
+	// hangs is true if the agent is stuck and should be restarted.
+	hangs bool
 
-	Maintenance bool
-	// SeenStore is when the store was last read, or zero if never. TTL is the period for which the
+	maintenance bool
+	// seenStore is when the store was last read, or zero if never. ttl is the period for which the
 	// information from the store stays valid. Once it has elapsed, it is unknown whether commits
 	// wait for this node.
-	SeenStore time.Time
-	TTL       time.Duration
+	seenStore time.Time
+	ttl       time.Duration
 	Leader    string // the leader's name; "" if there is none
-	LeaderLSN pg.LSN // the WAL position that the leader last published
-	// StandbyLeader is true if the node leads a standby cluster, that is, it streams from the
+	leaderLSN pg.LSN // the WAL position that the leader last published
+	// standbyLeader is true if the node leads a standby cluster, that is, it streams from the
 	// source cluster. As in Patroni, it is then not reported as a replica.
-	StandbyLeader bool
-	// Mode is the replication mode. Member is true if commits wait for this node.
-	Mode   quorum.Mode
-	Member bool
+	standbyLeader bool
+	// mode is the replication mode. member is true if commits wait for this node.
+	mode   quorum.Mode
+	member bool
 
-	// MaxLag is the default lag limit for /readiness, in bytes.
-	MaxLag uint64
-	// Tags holds the node's tags by name. A node with noloadbalance is not reported as a replica.
-	Tags map[string]any
+	// maxLag is the default lag limit for /readiness, in bytes.
+	maxLag uint64
+	// tags holds the node's tags by name. A node with noloadbalance is not reported as a replica.
+	tags map[string]any
 }
 
 // NodeHealth returns a HealthReporter for an *ha.Node, or for a wrapper that forwards its Status.
@@ -93,41 +94,41 @@ func (n nodeHealth) Health() Health {
 	status := n.node.Status()
 	settings := status.Settings
 	health := Health{
-		Cluster:       status.Cluster,
-		Name:          status.Name,
-		Version:       status.AgentVersion,
-		Server:        status.Server,
-		Copying:       status.Local.Copying,
-		WritableUntil: status.WritableUntil,
-		Admitted:      status.Admitted,
-		Leaving:       status.Leaving,
-		Diverged:      status.Diverged,
-		Hangs:         status.Hangs != "",
-		CannotCommit:  status.CannotCommit != "",
-		Unobserved:    status.Unobserved,
-		Term:          status.Term,
-		Witness:       status.Witness,
-		Maintenance:   status.Local.Maintenance,
-		SeenStore:     status.ReadAt,
-		TTL:           status.Timing.TTL,
-		ReplayStopped: status.ReplayStopped != "",
-		Miscollated:   status.CollationProblem != "",
-		MaxLag:        settings.MaxLag,
-		Tags:          tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
+		cluster:       status.Cluster,
+		name:          status.Name,
+		version:       status.AgentVersion,
+		server:        status.Server,
+		copying:       status.Local.Copying,
+		writableUntil: status.WritableUntil,
+		admitted:      status.Admitted,
+		leaving:       status.Leaving,
+		diverged:      status.Diverged,
+		hangs:         status.Hangs != "",
+		cannotCommit:  status.CannotCommit != "",
+		unobserved:    status.Unobserved,
+		term:          status.Term,
+		witness:       status.Witness,
+		maintenance:   status.Local.Maintenance,
+		seenStore:     status.ReadAt,
+		ttl:           status.Timing.TTL,
+		replayStopped: status.ReplayStopped != "",
+		miscollated:   status.CollationProblem != "",
+		maxLag:        settings.MaxLag,
+		tags:          tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
 	}
-	if health.MaxLag == 0 {
-		health.MaxLag = ha.DefaultMaxLag
+	if health.maxLag == 0 {
+		health.maxLag = ha.DefaultMaxLag
 	}
 	if records := status.Records; records != nil {
 		recorded := records.Quorum.Value.Config
 		health.Leader = records.Leader.Holder
-		health.LeaderLSN = records.Status.Value.Flushed
+		health.leaderLSN = records.Status.Value.Flushed
 		if records.Follows() {
 			health.Leader = records.StandbyLeader.Holder
-			health.StandbyLeader = health.Leader == status.Name
+			health.standbyLeader = health.Leader == status.Name
 		}
-		health.Mode = recorded.Mode
-		health.Member = recorded.K > 0 && recorded.Primary.Node != status.Name && recorded.InD(status.Local.Member(status.Name))
+		health.mode = recorded.Mode
+		health.member = recorded.K > 0 && recorded.Primary.Node != status.Name && recorded.InD(status.Local.Member(status.Name))
 	}
 	return health
 }

@@ -31,7 +31,7 @@ func protected(t *testing.T, password string) (*Server, *testlog.Buffer) {
 	credentials, err := OpenCredentials(CredentialsConfig{Username: "pghad", Password: password, Logger: logger})
 	require.NoError(t, err)
 	mock := clock.NewMock()
-	server := listen(t, ServerConfig{Credentials: credentials, Logger: logger, Clock: mock})
+	server := listen(t, ServerConfig{Credentials: credentials, Logger: logger, clock: mock})
 	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise), Credentials: credentials, Logger: logger, Clock: mock})
 	require.NoError(t, err)
 	served := make(chan error, 1)
@@ -146,7 +146,7 @@ func heap() int64 {
 func TestSlowEventClient(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
-	server := listen(t, ServerConfig{Clock: mock})
+	server := listen(t, ServerConfig{clock: mock})
 	feed := NewFeed()
 	handler, err := NewHandler(HandlerConfig{Promiser: member(alwaysPromise), Feed: feed, Clock: mock})
 	require.NoError(t, err)

@@ -41,14 +41,14 @@ type ServerConfig struct {
 	// Credentials enable TLS and authentication. If it is nil, the server uses neither, which
 	// requires a loopback address.
 	Credentials *Credentials
-	// MaxConnections is the maximum number of open connections. One address may use at most a
+	// maxConnections is the maximum number of open connections. One address may use at most a
 	// quarter of them. The default is 256.
-	MaxConnections int
+	maxConnections int
 	// MaxWatchers is the maximum number of additional connections that use GET /watch. One address
 	// may use at most half of them. The default is DefaultMaxWatchers.
 	MaxWatchers int
 
-	Clock  clock.Clock  // nil means the system clock
+	clock  clock.Clock  // nil means the system clock
 	Logger *slog.Logger // nil disables logging
 }
 
@@ -65,14 +65,14 @@ type Server struct {
 // called. An error wraps either the operating system's error, such as syscall.EADDRINUSE, or
 // ErrUnprotected. The caller must close the Server.
 func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
-	if cfg.MaxConnections <= 0 {
-		cfg.MaxConnections = 256
+	if cfg.maxConnections <= 0 {
+		cfg.maxConnections = 256
 	}
 	if cfg.MaxWatchers <= 0 {
 		cfg.MaxWatchers = DefaultMaxWatchers
 	}
-	if cfg.Clock == nil {
-		cfg.Clock = clock.New()
+	if cfg.clock == nil {
+		cfg.clock = clock.New()
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
@@ -85,15 +85,15 @@ func Listen(ctx context.Context, cfg ServerConfig) (*Server, error) {
 		_ = socket.Close()
 		return nil, fmt.Errorf("could not listen on %s: %w", cfg.Address, ErrUnprotected)
 	}
-	refused := &throttledLog{clock: cfg.Clock, logger: cfg.Logger, message: "API connection rejected"}
+	refused := &throttledLog{clock: cfg.clock, logger: cfg.Logger, message: "API connection rejected"}
 	lifetime, end := context.WithCancel(context.Background())
 	s := &Server{
 		credentials: cfg.Credentials,
 		listener: &listener{
-			Listener: socket, most: cfg.MaxConnections, maxPerAddress: max(1, cfg.MaxConnections/4),
-			limiter:  newLimiter(cfg.Clock, connectionsPerAddress, connectionsTotal),
+			Listener: socket, most: cfg.maxConnections, maxPerAddress: max(1, cfg.maxConnections/4),
+			limiter:  newLimiter(cfg.clock, connectionsPerAddress, connectionsTotal),
 			refused:  refused,
-			failed:   &throttledLog{clock: cfg.Clock, logger: cfg.Logger, message: "could not accept API connection; retrying"},
+			failed:   &throttledLog{clock: cfg.clock, logger: cfg.Logger, message: "could not accept API connection; retrying"},
 			lifetime: lifetime, end: end, close: sync.OnceValue(socket.Close), open: make(map[netip.Addr]int),
 			maxWatchers: cfg.MaxWatchers, watchersFrom: make(map[netip.Addr]int),
 		},
@@ -139,8 +139,8 @@ func (s *Server) Serve(handler *Handler) error {
 
 var errOtherCredentials = errors.New("serve: Handler and Server must have the same Credentials")
 
-// replaceHandler directs all later requests to another Handler, and closes the previous one. Clients stay
-// connected, so they do not mistake a restart of the node for the death of its agent.
+// replaceHandler directs all later requests to another Handler, and closes the previous one.
+// Clients stay connected, so they do not mistake a restart of the node for the death of its agent.
 func (s *Server) replaceHandler(handler *Handler) error {
 	if handler.cfg.Credentials != s.credentials {
 		return errOtherCredentials

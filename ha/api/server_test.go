@@ -130,7 +130,7 @@ func TestServerClosesSlowConnections(t *testing.T) {
 // and that idle keep-alive connections do not lock out a new one.
 func TestServerLimitsConnections(t *testing.T) {
 	t.Parallel()
-	server := listen(t, ServerConfig{MaxConnections: 8}) // 2 per address
+	server := listen(t, ServerConfig{maxConnections: 8}) // 2 per address
 	arrived, respond := make(chan struct{}, 3), make(chan struct{})
 	serve(t, server, member(func(ctx context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 		arrived <- struct{}{}
@@ -162,7 +162,7 @@ func TestServerLimitsConnections(t *testing.T) {
 // out any address, and that connections with one are kept.
 func TestIdleConnectionsAreEvicted(t *testing.T) {
 	t.Parallel()
-	server := listen(t, ServerConfig{MaxConnections: 16}) // 4 per address
+	server := listen(t, ServerConfig{maxConnections: 16}) // 4 per address
 	serve(t, server, alwaysPromise)
 	from := func(last byte) net.Conn {
 		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, last)}}
@@ -192,7 +192,7 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 func TestServerFlood(t *testing.T) {
 	t.Parallel()
 	mock := clock.NewMock()
-	server := listen(t, ServerConfig{Clock: mock, MaxConnections: 1000})
+	server := listen(t, ServerConfig{clock: mock, maxConnections: 1000})
 	serve(t, server, alwaysPromise)
 	served := 0
 	for range int(connectionsPerAddress.burst) + 20 {

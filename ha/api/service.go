@@ -71,8 +71,9 @@ type Service struct {
 
 var _ ha.API = (*Service)(nil)
 
-// Open loads the credentials and binds the address. An error wraps a [*FileError], [ErrUnprotected] or
-// the operating system's error, if one of them is the cause. Close the Service after the node has stopped.
+// Open loads the credentials and binds the address. An error wraps a [*FileError], [ErrUnprotected]
+// or the operating system's error, if one of them is the cause. Close the Service after the node
+// has stopped.
 func Open(ctx context.Context, cfg Config) (*Service, error) {
 	advertise := cmp.Or(cfg.Advertise, cfg.Listen)
 	host, port, err := net.SplitHostPort(advertise)
@@ -106,7 +107,7 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 	request := cfg.Timing.Defaults().Request
 	client := NewClient(ClientConfig{
 		Credentials: credentials,
-		DialTimeout: request,
+		dialTimeout: request,
 		// A request that has to connect first needs time for both, or no connection survives on a
 		// slow network.
 		Timeout: 2 * request,

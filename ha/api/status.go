@@ -32,13 +32,13 @@ func (h Health) summary(a checkResults) Summary {
 		State: h.state(), Role: "replica", Streaming: h.replicationState() != "", SyncStandby: a.sync, QuorumStandby: a.quorum,
 	}
 	switch {
-	case h.Witness:
+	case h.witness:
 		s.Role = roleWitness
 	case a.primary:
 		s.Role = "primary"
 	case a.standby:
 		s.Role = "standby_leader"
-	case h.Server.Role == pg.RolePrimary:
+	case h.server.Role == pg.RolePrimary:
 		s.Role = "demoted" // it has lost the write lease or is about to acquire it
 	}
 	return s
@@ -92,7 +92,7 @@ type replication struct {
 
 // body builds the response body of a health check from its results.
 func (h Health) body(a checkResults) statusBody {
-	s := h.Server
+	s := h.server
 	summary := h.summary(a)
 	answer := statusBody{
 		State:            summary.State,
@@ -102,19 +102,19 @@ func (h Health) body(a checkResults) statusBody {
 		ReplicationState: h.replicationState(),
 		SyncStandby:      summary.SyncStandby,
 		QuorumStandby:    summary.QuorumStandby,
-		Pause:            h.Maintenance,
+		Pause:            h.maintenance,
 		Unlocked:         h.Leader == "",
-		Tags:             h.Tags,
+		Tags:             h.tags,
 		SystemID:         s.SystemID,
 		PendingRestart:   len(s.Pending) > 0,
-		Patroni:          program{Version: PatroniVersion, Scope: h.Cluster, Name: h.Name},
-		Pghad:            program{Version: h.Version},
+		Patroni:          program{Version: PatroniVersion, Scope: h.cluster, Name: h.name},
+		Pghad:            program{Version: h.version},
 	}
 	if !s.StartedAt.IsZero() {
 		answer.PostmasterStart = s.StartedAt.Format("2006-01-02 15:04:05.000000-07:00")
 	}
-	if !h.SeenStore.IsZero() {
-		answer.StoreSeen = h.SeenStore.Unix()
+	if !h.seenStore.IsZero() {
+		answer.StoreSeen = h.seenStore.Unix()
 	}
 	switch s.Role {
 	case pg.RolePrimary:
@@ -131,10 +131,10 @@ func (h Health) body(a checkResults) statusBody {
 
 // state returns the server's state in Patroni's terms.
 func (h Health) state() string {
-	switch s := h.Server; {
+	switch s := h.server; {
 	case s.Health == pg.HealthAlive:
 		return "running"
-	case h.Copying:
+	case h.copying:
 		return "creating replica"
 	case s.Process == pg.ProcessRunning || s.Process == "":
 		return "unknown"

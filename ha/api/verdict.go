@@ -22,16 +22,16 @@ func (h *Handler) verdict(ctx context.Context, records *stored.Cluster, read tim
 	if h.cfg.Health != nil {
 		health = h.cfg.Health.Health()
 	}
-	reading := clusterstate.Reading{Cluster: *records, At: now, MaxLag: cmp.Or(health.MaxLag, ha.DefaultMaxLag)}
-	if now.Sub(read) >= cmp.Or(health.TTL, ha.DefaultTTL) {
+	reading := clusterstate.Reading{Cluster: *records, At: now, MaxLag: cmp.Or(health.maxLag, ha.DefaultMaxLag)}
+	if now.Sub(read) >= cmp.Or(health.ttl, ha.DefaultTTL) {
 		reading.Stale = read
 	}
 	if health.evaluate(now, limits{}).primary {
-		reading.ServingPrimary = health.Name
-		reading.WritesRefused = health.Server.WritesRefused
+		reading.ServingPrimary = health.name
+		reading.WritesRefused = health.server.WritesRefused
 	}
 	ctx, cancel := timectx.With(ctx, h.cfg.Clock, pingTimeout, "probing the PostgreSQL servers")
 	defer cancel()
-	reading.Probe(ctx, health.Name, h.cfg.Ping)
+	reading.Probe(ctx, health.name, h.cfg.Ping)
 	return reading.Judge()
 }

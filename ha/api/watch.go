@@ -125,13 +125,13 @@ func (h *Handler) watch(w http.ResponseWriter, r *http.Request) {
 // needed while its member record is missing.
 func reportOf(health Health, records *stored.Cluster, address string, now time.Time) watch.Report {
 	report := watch.Report{
-		Cluster: health.Cluster, Role: watch.RoleNone, Agents: []string{},
-		Node:     health.Name,
+		Cluster: health.cluster, Role: watch.RoleNone, Agents: []string{},
+		Node:     health.name,
 		Address:  address,
-		Timeline: uint32(health.Server.Timeline),
+		Timeline: uint32(health.server.Timeline),
 		State:    watch.Closed,
 	}
-	if health.Server.Role == pg.RoleStandby && !health.Witness {
+	if health.server.Role == pg.RoleStandby && !health.witness {
 		report.Role = watch.RoleReplica
 	}
 	report.Unconfirmed = health.isUnconfirmedPrimary(now)
@@ -143,33 +143,33 @@ func reportOf(health Health, records *stored.Cluster, address string, now time.T
 			report.Agents = append(report.Agents, m.Value.APIURL)
 		}
 	}
-	if published := addressOf(records, health.Name); published != "" && !health.Witness { // clients try every address that they learn
+	if published := addressOf(records, health.name); published != "" && !health.witness { // clients try every address that they learn
 		report.Address = published
 	}
-	leaving := health.Leaving
+	leaving := health.leaving
 	// Watchers connect directly to PostgreSQL, and can still read from a primary that cannot commit.
-	health.Leaving = false
+	health.leaving = false
 	health.PoolerClosed = false
-	health.CannotCommit = false
+	health.cannotCommit = false
 	checks := health.evaluate(now, limits{})
-	servesReads := health.Term == 0 && (checks.replica || checks.standby)
+	servesReads := health.term == 0 && (checks.replica || checks.standby)
 	if checks.primary || servesReads {
 		report.State = watch.Open
 		if leaving {
 			report.State = watch.Draining
 		}
 	}
-	if health.Term > 0 {
+	if health.term > 0 {
 		report.Role = watch.RolePrimary
-		report.Term = health.Term
-		if term, ok := records.History.Value.Find(health.Term); ok { // the server's own is unknown during a failed check
+		report.Term = health.term
+		if term, ok := records.History.Value.Find(health.term); ok { // the server's own is unknown during a failed check
 			report.Timeline = uint32(term.Timeline)
 		}
 		report.Primary = report.Server
 		return report
 	}
 	report.Primary = recordedPrimary(records)
-	if report.Primary.Node != "" && (report.Primary.Node == health.Name || now.Sub(health.SeenStore) >= health.TTL) {
+	if report.Primary.Node != "" && (report.Primary.Node == health.name || now.Sub(health.seenStore) >= health.ttl) {
 		report.Primary.State = watch.Closed // the records are outdated
 	}
 	return report
@@ -178,11 +178,11 @@ func reportOf(health Health, records *stored.Cluster, address string, now time.T
 // isUnconfirmedPrimary reports whether the server accepts writes without a write lease, as it does in
 // maintenance mode while the store is unavailable or empty. Outside that mode, it is about to be fenced.
 func (h Health) isUnconfirmedPrimary(now time.Time) bool {
-	hasWriteLease := now.Before(h.WritableUntil)
-	anotherLeads := h.Leader != "" && h.Leader != h.Name
-	runsAsPrimary := h.Server.Health == pg.HealthAlive && h.Server.Role == pg.RolePrimary
-	openToClients := h.Server.GateOpen && !h.Leaving
-	return h.Maintenance && !hasWriteLease && !anotherLeads && runsAsPrimary && openToClients
+	hasWriteLease := now.Before(h.writableUntil)
+	anotherLeads := h.Leader != "" && h.Leader != h.name
+	runsAsPrimary := h.server.Health == pg.HealthAlive && h.server.Role == pg.RolePrimary
+	openToClients := h.server.GateOpen && !h.leaving
+	return h.maintenance && !hasWriteLease && !anotherLeads && runsAsPrimary && openToClients
 }
 
 // recordedPrimary returns the primary according to the records, or zero if there is no leader.

@@ -52,7 +52,7 @@ func (s *simulation) startClients() {
 		c.id = newDigest().Str(c.name)
 		c.sleep()
 	}
-	if s.plan.Consumer {
+	if s.plan.consumer {
 		s.consume(0)
 	}
 }

@@ -154,7 +154,7 @@ func (s *simulation) goal() goal {
 // quorumProblem returns how the quorum differs from what the configured mode requires, or "" if it
 // does not.
 func (s *simulation) quorumProblem() string {
-	if len(s.plan.Zones) > 0 {
+	if len(s.plan.zones) > 0 {
 		return s.zoneProblem()
 	}
 	recorded, mode := s.records.Quorum.Value, s.goal().mode

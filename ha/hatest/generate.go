@@ -51,7 +51,7 @@ func newMixedPlan(seed uint64) Plan {
 	drawSkew(&p, newRand(seed, streamSkew))
 	drawNoFailover(&p, newRand(seed, streamNoFailover))
 	drawCommitLevels(&p, newRand(seed, streamCareless))
-	p.Consumer = newRand(seed, streamConsumer).IntN(2) == 0
+	p.consumer = newRand(seed, streamConsumer).IntN(2) == 0
 	drawOverrides(&p, newRand(seed, streamOverrides))
 	drawRestores(&p, newRand(seed, streamRestores))
 	drawNonAtomicLists(&p, newRand(seed, streamTorn))

@@ -27,5 +27,5 @@ func drawFalseFailures(p *Plan, r *rand.Rand) {
 // (Plan.Object), unless their incidents need a store with native sessions.
 func drawSingleObjectStore(p *Plan, r *rand.Rand) {
 	bounded := p.Expect != nil && p.hasIncident("dcs-slow") // such a store serializes writes, so leases expire sooner than drawStabilityTest assumes
-	p.Object = r.IntN(8) == 0 && !bounded && !slices.ContainsFunc([]string{"expire", "dcs-wipe", "dcs-restore", "dcs-relapse", "namesake"}, p.hasIncident)
+	p.object = r.IntN(8) == 0 && !bounded && !slices.ContainsFunc([]string{"expire", "dcs-wipe", "dcs-restore", "dcs-relapse", "namesake"}, p.hasIncident)
 }

@@ -15,7 +15,7 @@ func drawWitness(p *Plan, r *rand.Rand) {
 	if r.IntN(4) > 0 || p.Nodes < 3 || len(p.Expect) > 0 || len(p.Core) > 0 || p.Leaves != "" || len(p.NoFailover) > 0 {
 		return
 	}
-	p.Witness = p.nodeNames()[p.Nodes-1]
+	p.witness = p.nodeNames()[p.Nodes-1]
 	// A witness cannot stream from another standby or serve one, and a second agent would not be a
 	// witness.
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool { return i.Verb == "replicatefrom" || i.Verb == "namesake" })
@@ -37,13 +37,13 @@ func drawZones(p *Plan, r *rand.Rand) {
 	}
 	*p = Plan{
 		Seed: p.Seed, Clients: p.Clients, Every: p.Every, SlowDown: min(p.SlowDown, 3), Retry: p.Retry, Timing: p.Timing, Network: p.Network,
-		Guard: p.Guard, Consumer: p.Consumer, Mode: quorum.ModeQuorum,
+		Guard: p.Guard, consumer: p.consumer, Mode: quorum.ModeQuorum,
 	}
 	p.Network.Loss, p.Network.Tail = 0, min(p.Network.Tail, p.Timing.Request/5)
-	p.Zones = pick(r, []string{"x", "y", "z"}, []string{"x", "x", "y", "z"}, []string{"x", "x", "y", "y", "z"}, []string{"x", "x", "y", "y", "z"},
+	p.zones = pick(r, []string{"x", "y", "z"}, []string{"x", "x", "y", "z"}, []string{"x", "x", "y", "y", "z"}, []string{"x", "x", "y", "y", "z"},
 		[]string{"x", "x", "x", "y", "y", "z"}, []string{"y", "x", "x", "x", "y", "z"})
-	if p.Nodes = len(p.Zones); r.IntN(4) > 0 {
-		p.Witness = p.nodeNames()[p.Nodes-1]
+	if p.Nodes = len(p.zones); r.IntN(4) > 0 {
+		p.witness = p.nodeNames()[p.Nodes-1]
 	}
 	in := func(zone string) []string {
 		return slices.DeleteFunc(p.nodeNames(), func(name string) bool { return p.zoneOf(name) != zone })

@@ -150,7 +150,7 @@ func (s *simulation) hostOf(i Incident) *host {
 // applicable now.
 func (s *simulation) begin(i Incident) (undo func()) {
 	k, h := kinds[i.Verb], s.hostOf(i)
-	if h == nil && k.targetsHost() || h != nil && h.name == s.plan.Witness && slices.Contains(needsData, i.Verb) {
+	if h == nil && k.targetsHost() || h != nil && h.name == s.plan.witness && slices.Contains(needsData, i.Verb) {
 		return nil
 	}
 	s.servers.touch()

@@ -29,7 +29,7 @@ var foreignKinds = []string{
 // drawWrongStore restarts one node, or all of them, with the wrong store in every eighth plan.
 func drawWrongStore(p *Plan, r *rand.Rand) {
 	// The foreign records share the simulated store, so dcs-relapse would delete them.
-	if r.IntN(8) > 0 || len(p.Expect) > 0 || p.Object || p.hasIncident("dcs-relapse") {
+	if r.IntN(8) > 0 || len(p.Expect) > 0 || p.object || p.hasIncident("dcs-relapse") {
 		return
 	}
 	at := (warmUp + time.Duration(r.Int64N(int64(30*time.Second)))).Round(time.Millisecond)

@@ -113,7 +113,7 @@ func drawLargeServers(p *Plan, r *rand.Rand) {
 	}
 	for _, node := range p.nodeNames() {
 		for _, operation := range largeOperations {
-			if r.IntN(3) == 0 && node != p.Witness {
+			if r.IntN(3) == 0 && node != p.witness {
 				takes := logUniform(r, 3*time.Second, 3*time.Minute).Round(time.Millisecond)
 				p.Incidents = append(p.Incidents, Incident{At: warmUp, Verb: "large", Args: []string{node, operation, takes.String()}, For: p.Length})
 			}

@@ -191,7 +191,7 @@ func (o *oracle) acknowledged(row pgmodel.Commit) {
 	if o.forks(row) {
 		return
 	}
-	if len(s.plan.Zones) > 0 {
+	if len(s.plan.zones) > 0 {
 		o.checkZones(row)
 	}
 	o.acked = append(o.acked, row)
@@ -303,7 +303,7 @@ func (o *oracle) recordsChanged() {
 	o.dirty = true
 	o.noteSingleCopyChoice()
 	if recorded := o.sim.records.Quorum.Value; recorded.Version > 0 {
-		if o.sim.plan.Witness != "" {
+		if o.sim.plan.witness != "" {
 			o.checkWitnessRecord(recorded.Config)
 			o.trackReplicas(o.recorded, recorded.Config)
 		}

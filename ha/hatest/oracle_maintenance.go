@@ -70,7 +70,7 @@ func (o *oracle) checkEffect(a *agent, h *host, effect string) {
 		o.gates[h.name] = o.sim.servers.cluster.Server(h.name).Generation // the operator is responsible for what becomes visible
 	}
 	stops := strings.HasPrefix(effect, "stop/signal") || strings.HasPrefix(effect, "stop/kill") || strings.HasPrefix(effect, "yield/signal")
-	if !starts && !stops || a.host.name == operatorHost || h.name == o.sim.plan.Witness { // a witness is part of its agent
+	if !starts && !stops || a.host.name == operatorHost || h.name == o.sim.plan.witness { // a witness is part of its agent
 		return
 	}
 	s := o.sim

@@ -117,7 +117,7 @@ var instantaneous = []string{
 
 // ableNodes returns healthy, mutually connected nodes that can elect a primary and commit, or nil.
 func (s *simulation) ableNodes() []string {
-	if s.staleStore || s.records.Maintenance.On() || s.plan.Interval > 0 || s.plan.Manual {
+	if s.staleStore || s.records.Maintenance.On() || s.plan.Interval > 0 || s.plan.manual {
 		return nil
 	}
 	var healthy []string

@@ -38,11 +38,11 @@ type Plan struct {
 	// between automatic failovers.
 	NoFailover []string
 	Interval   time.Duration
-	Manual     bool // only an operator starts a failover
-	// Witness is the node that stores only WAL, or "". Zones has the zone of each node, in order,
+	manual     bool // only an operator starts a failover
+	// witness is the node that stores only WAL, or "". zones has the zone of each node, in order,
 	// or is empty. Both apply only to [Simulate].
-	Witness string
-	Zones   []string
+	witness string
+	zones   []string
 	// First lists the nodes that have a higher failover priority than the others.
 	First []string
 	// Own overrides Timing for individual nodes. The Next field, if not zero, is the timing of
@@ -56,17 +56,17 @@ type Plan struct {
 	// Careless is the number of additional clients that set synchronous_commit, each to a different
 	// level.
 	Careless int
-	// Consumer adds the consumer of a logical replication slot.
-	Consumer bool
+	// consumer adds the consumer of a logical replication slot.
+	consumer bool
 	// Budget, if true, skips incidents that would affect more hosts at once than the cluster is
 	// designed to tolerate.
 	Budget bool
-	// Object selects a store that keeps all keys in a single object, where the nodes' clocks
+	// object selects a store that keeps all keys in a single object, where the nodes' clocks
 	// determine when sessions expire.
-	Object bool
-	// Embedded selects a store whose servers run with the agents. It is available only while a majority
+	object bool
+	// embedded selects a store whose servers run with the agents. It is available only while a majority
 	// of them is running.
-	Embedded bool
+	embedded bool
 
 	Incidents []Incident
 	Expect    []Expectation // checked in addition to the invariants
@@ -123,7 +123,7 @@ func (p Plan) retriesRenewals() bool {
 
 // settings returns the local settings of a node.
 func (p Plan) settings(node string) ha.Settings {
-	own := ha.Settings{NoFailover: slices.Contains(p.NoFailover, node), MinFailoverInterval: p.Interval, ManualFailover: p.Manual, Relaxed: slices.Contains(p.Relaxed, node)}
+	own := ha.Settings{NoFailover: slices.Contains(p.NoFailover, node), MinFailoverInterval: p.Interval, ManualFailover: p.manual, Relaxed: slices.Contains(p.Relaxed, node)}
 	if own.Zone = p.zoneOf(node); slices.Contains(p.First, node) {
 		own.Priority = 1
 	}
@@ -132,8 +132,8 @@ func (p Plan) settings(node string) ha.Settings {
 
 // zoneOf returns the zone of a node, or "".
 func (p Plan) zoneOf(node string) string {
-	if n := slices.Index(p.nodeNames(), node); n >= 0 && n < len(p.Zones) {
-		return p.Zones[n]
+	if n := slices.Index(p.nodeNames(), node); n >= 0 && n < len(p.zones) {
+		return p.zones[n]
 	}
 	return ""
 }
@@ -180,11 +180,11 @@ func (p Plan) String() string {
 	if p.Guard {
 		b.WriteString("guard\n")
 	}
-	if p.Witness != "" {
-		fmt.Fprintf(&b, "witness %s\n", p.Witness)
+	if p.witness != "" {
+		fmt.Fprintf(&b, "witness %s\n", p.witness)
 	}
-	if len(p.Zones) > 0 {
-		fmt.Fprintf(&b, "zones %s\n", strings.Join(p.Zones, " "))
+	if len(p.zones) > 0 {
+		fmt.Fprintf(&b, "zones %s\n", strings.Join(p.zones, " "))
 	}
 	if len(p.NoFailover) > 0 {
 		fmt.Fprintf(&b, "nofailover %s\n", strings.Join(p.NoFailover, " "))
@@ -192,7 +192,7 @@ func (p Plan) String() string {
 	if len(p.First) > 0 {
 		fmt.Fprintf(&b, "first %s\n", strings.Join(p.First, " "))
 	}
-	if p.Manual {
+	if p.manual {
 		b.WriteString("manual\n")
 	}
 	if p.Interval > 0 {
@@ -207,7 +207,7 @@ func (p Plan) String() string {
 	if len(p.Relaxed) > 0 {
 		fmt.Fprintf(&b, "relaxed %s\n", strings.Join(p.Relaxed, " "))
 	}
-	if p.Consumer {
+	if p.consumer {
 		b.WriteString("consumer\n")
 	}
 	if p.Careless > 0 {
@@ -216,10 +216,10 @@ func (p Plan) String() string {
 	if p.Budget {
 		b.WriteString("budget\n")
 	}
-	if p.Object {
+	if p.object {
 		b.WriteString("object-store\n")
 	}
-	if p.Embedded {
+	if p.embedded {
 		b.WriteString("embedded-store\n")
 	}
 	b.WriteString("\n")
@@ -297,7 +297,7 @@ func (p *Plan) parse(line string) error {
 	case "relaxed":
 		p.Relaxed, r.Words = r.Words, nil
 	case "consumer":
-		p.Consumer = true
+		p.consumer = true
 	case "careless":
 		p.Careless = int(r.Uint()) //nolint:gosec // plans are trusted test input
 	case "network":
@@ -317,21 +317,21 @@ func (p *Plan) parse(line string) error {
 	case "nofailover":
 		p.NoFailover, r.Words = r.Words, nil
 	case "witness":
-		p.Witness = r.Word()
+		p.witness = r.Word()
 	case "zones":
-		p.Zones, r.Words = r.Words, nil
+		p.zones, r.Words = r.Words, nil
 	case "first":
 		p.First, r.Words = r.Words, nil
 	case "manual":
-		p.Manual = true
+		p.manual = true
 	case "interval":
 		p.Interval = r.Duration()
 	case "budget":
 		p.Budget = true
 	case "object-store":
-		p.Object = true
+		p.object = true
 	case "embedded-store":
-		p.Embedded = true
+		p.embedded = true
 	case "at", "on", "from":
 		i, err := parseIncident(line)
 		p.Incidents = append(p.Incidents, i)
@@ -404,7 +404,7 @@ func (p Plan) hasIncident(verb string) bool {
 
 // storeHosts implements ha.NodeConfig.StoreHosts.
 func (p Plan) storeHosts() []string {
-	if !p.Embedded {
+	if !p.embedded {
 		return nil
 	}
 	return p.nodeNames()

@@ -20,7 +20,7 @@ func (p Plan) checkNames() error {
 	for _, setting := range []struct {
 		name  string
 		nodes []string
-	}{{"core", p.Core}, {"nofailover", p.NoFailover}, {"first", p.First}, {"relaxed", p.Relaxed}, {"witness", strings.Fields(p.Witness)}} {
+	}{{"core", p.Core}, {"nofailover", p.NoFailover}, {"first", p.First}, {"relaxed", p.Relaxed}, {"witness", strings.Fields(p.witness)}} {
 		for _, name := range setting.nodes {
 			if err := there(setting.name, name); err != nil {
 				return err

@@ -212,7 +212,7 @@ func (s *simulation) blockedByNoData() string {
 // on a timeline that belongs to the cluster.
 func (s *simulation) isElectable(name string) bool {
 	server, local := s.servers.cluster.Server(name), s.world.host(name).disk
-	return name != s.plan.Witness && server.Data && !server.Corrupt && !local.BelowFloor() && local.Strayed == 0
+	return name != s.plan.witness && server.Data && !server.Corrupt && !local.BelowFloor() && local.Strayed == 0
 }
 
 // startLostHosts powers on the hosts that the plan leaves off. They must then recover as well.

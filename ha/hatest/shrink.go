@@ -87,7 +87,7 @@ func Shrink(t *testing.T, r Result, limit int, run func(*testing.T, Plan) Result
 
 // mentions reports whether the plan refers to the node by name.
 func (p Plan) mentions(node string) bool {
-	return p.Leaves == node || p.Witness == node || len(p.Zones) > 0 || slices.Contains(p.Core, node) || slices.Contains(p.NoFailover, node) || slices.Contains(p.First, node) ||
+	return p.Leaves == node || p.witness == node || len(p.zones) > 0 || slices.Contains(p.Core, node) || slices.Contains(p.NoFailover, node) || slices.Contains(p.First, node) ||
 		slices.ContainsFunc(p.Incidents, func(i Incident) bool { return i.Host == node || slices.Contains(i.Args, node) }) ||
 		slices.ContainsFunc(p.Expect, func(e Expectation) bool { return e.of == node })
 }

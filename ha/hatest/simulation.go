@@ -102,14 +102,14 @@ func SimulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer) R
 func simulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer, appliesTags bool) Result {
 	t.Helper()
 	if !appliesTags {
-		plan.Witness, plan.Zones = "", nil
+		plan.witness, plan.zones = "", nil
 	}
 	cfg := Config{
-		witness: plan.Witness,
+		witness: plan.witness,
 		careful: transcript != nil,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
-		Postgres: &pgmodel.Config{Logical: plan.Consumer}, Guard: plan.Guard, spare: plan.hasIncident("namesake"), Retry: plan.Retry, Transcript: transcript,
-		object: plan.Object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // the same formula as in the daemon
+		Postgres: &pgmodel.Config{Logical: plan.consumer}, guard: plan.Guard, spare: plan.hasIncident("namesake"), retry: plan.Retry, Transcript: transcript,
+		object: plan.object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // the same formula as in the daemon
 	}
 	var result Result
 	run(t, cfg, func(w *world) error {
@@ -187,8 +187,8 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	if err := plan.checkNames(); err != nil {
 		return nil, err
 	}
-	if plan.Witness != "" { // the oracles treat it like any node that may not win
-		plan.NoFailover = append(slices.Clone(plan.NoFailover), plan.Witness)
+	if plan.witness != "" { // the oracles treat it like any node that may not win
+		plan.NoFailover = append(slices.Clone(plan.NoFailover), plan.witness)
 	}
 	s := &simulation{world: w, plan: plan, timing: plan.slowest(), destroyed: map[quorum.Member]bool{}, corrupted: map[string]dcs.KV{}, workload: newNoise(plan.Seed, streamWorkload)}
 	s.Injector = simworld.NewInjector(w.World, scene{s})
@@ -219,10 +219,10 @@ func newSimulation(w *world, plan Plan) (*simulation, error) {
 	s.servers.fired = append(s.servers.fired, s.oracle.fired)
 	s.servers.touched = func() { s.oracle.dirty = true }
 	w.Background = append(w.Background, s.oracle.check, s.watchAll, s.checkProgress, s.pollTenure)
-	if plan.Witness != "" {
+	if plan.witness != "" {
 		w.Background = append(w.Background, s.stopOrphanedWitness)
 	}
-	if plan.Embedded {
+	if plan.embedded {
 		w.Background = append(w.Background, s.trackEmbeddedStore)
 	}
 	s.watchLastCopies()
@@ -374,14 +374,14 @@ func (s *simulation) healthProblem() string {
 		if server.Receiver != cmp.Or(source, leader) {
 			return fmt.Sprintf("%s (%s, %s) streams from %q instead of %s: %s", name, server.Process, server.Startup, server.Receiver, cmp.Or(source, leader), server.Refusal)
 		}
-		if !server.GateOpen && name != s.plan.Witness {
+		if !server.GateOpen && name != s.plan.witness {
 			return name + " is streaming but does not accept connections"
 		}
 		if s.goal().sources[name] != "" {
 			continue
 		}
 		member := s.world.host(name).disk.Member(name)
-		if !slices.Contains(recorded.Members, member) && s.goal().mode != quorum.ModeSync && len(s.plan.Zones) == 0 {
+		if !slices.Contains(recorded.Members, member) && s.goal().mode != quorum.ModeSync && len(s.plan.zones) == 0 {
 			return fmt.Sprintf("%s is not a quorum member: %v", member, recorded.Config)
 		}
 	}

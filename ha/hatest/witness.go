@@ -39,14 +39,14 @@ type walRange struct{ from, to pg.LSN }
 
 // stopOrphanedWitness stops the witness when its agent has exited, because they are one process.
 func (s *simulation) stopOrphanedWitness() {
-	if h := s.world.host(s.plan.Witness); !h.Alive() && s.servers.cluster.KillBackend(h.name) == nil {
+	if h := s.world.host(s.plan.witness); !h.Alive() && s.servers.cluster.KillBackend(h.name) == nil {
 		s.servers.touch()
 	}
 }
 
 // checkWitnessRecord requires that commits never depend on the witness alone to have a second copy.
 func (o *oracle) checkWitnessRecord(recorded quorum.Config) {
-	if m := recorded.Members; recorded.K > 0 && len(m) == 1 && m[0].Node == o.sim.plan.Witness || recorded.Primary.Node == o.sim.plan.Witness {
+	if m := recorded.Members; recorded.K > 0 && len(m) == 1 && m[0].Node == o.sim.plan.witness || recorded.Primary.Node == o.sim.plan.witness {
 		o.sim.violatef(ruleWitness, "the quorum record is %s", recorded)
 	}
 }
@@ -54,7 +54,7 @@ func (o *oracle) checkWitnessRecord(recorded quorum.Config) {
 // checkWitnessRewind requires that k other members with data files exist when a member is rewound.
 func (o *oracle) checkWitnessRewind(h *host) {
 	s, recorded := o.sim, o.recorded
-	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m.Node == h.name || m.Node == s.plan.Witness })
+	others := slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool { return m.Node == h.name || m.Node == s.plan.witness })
 	if before := o.fewReplicas[h.name]; before && recorded.InD(s.member(h.name)) && len(others) < recorded.K {
 		s.violatef(ruleWitness, "%s is being rewound, but the quorum record is %s", h.name, recorded)
 	}
@@ -63,7 +63,7 @@ func (o *oracle) checkWitnessRewind(h *host) {
 // trackReplicas notes the members that could not have been allowed to discard their data at any
 // time since the primary changed. The permission stays valid when the quorum shrinks afterward.
 func (o *oracle) trackReplicas(before, now quorum.Config) {
-	witness := func(m quorum.Member) bool { return m.Node == o.sim.plan.Witness }
+	witness := func(m quorum.Member) bool { return m.Node == o.sim.plan.witness }
 	few := slices.ContainsFunc(now.Members, witness) && len(slices.DeleteFunc(slices.Clone(now.Members), witness))-1 < now.K
 	for _, name := range o.sim.plan.nodeNames() {
 		recorded := slices.ContainsFunc(now.Members, func(m quorum.Member) bool { return m == o.sim.member(name) })
@@ -116,7 +116,7 @@ func (s *simulation) zoneProblem() string {
 // docs/exceptions.md excuses. Any other gap counts as a violation when it blocks an election.
 func (s *simulation) lacksWALFor(voter, candidate string) bool {
 	oldest, held := s.servers.cluster.Server(voter).OldestWAL, s.servers.cluster.Server(candidate).Held.LSN
-	if voter != s.plan.Witness || oldest <= held {
+	if voter != s.plan.witness || oldest <= held {
 		return false
 	}
 	// The witness never had the WAL, because its source had removed it before the clone.

@@ -27,11 +27,11 @@ type Config struct {
 	// controls through Env.Postgres. Set it to &pgtest.Config{}. The simulator sets the fields Nodes,
 	// Reachable and Now.
 	Postgres *pgmodel.Config
-	// Guard adds a guard that enforces each server's deadline. Env.Postgres then supports
+	// guard adds a guard that enforces each server's deadline. Env.Postgres then supports
 	// pg.FeatureGuard.
-	Guard bool
-	// Retry is the servers' wal_retrieve_retry_interval. The default is 1 s.
-	Retry time.Duration
+	guard bool
+	// retry is the servers' wal_retrieve_retry_interval. The default is 1 s.
+	retry time.Duration
 
 	Network Network
 	// SlowDown multiplies the duration of server and disk operations. The default is 1.
@@ -194,7 +194,7 @@ func run(t *testing.T, cfg Config, drive func(w *world) error) {
 		w.World = sim
 		for _, name := range slices.Concat(cfg.Hosts, more, []string{storeHost}) {
 			h := &host{Host: sim.Host(name), world: w, name: name}
-			if cfg.Guard {
+			if cfg.guard {
 				h.guard = &guard{host: h}
 			}
 			h.Attached = h
@@ -202,7 +202,7 @@ func run(t *testing.T, cfg Config, drive func(w *world) error) {
 		}
 		if cfg.Postgres != nil {
 			var err error
-			if w.servers, err = newServers(w, *cfg.Postgres, cfg.Retry); err != nil {
+			if w.servers, err = newServers(w, *cfg.Postgres, cfg.retry); err != nil {
 				return fmt.Errorf("hatest: %w", err)
 			}
 		}

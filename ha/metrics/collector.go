@@ -16,8 +16,8 @@ import (
 	"github.com/pghad/pghad/ha/api"
 )
 
-// Collector is a prometheus.Collector for one node. It also serves its metrics over HTTP, so that it can
-// be the Metrics of an api.Config.
+// Collector is a prometheus.Collector for one node. It also serves its metrics over HTTP, so that
+// it can be the Metrics of an api.Config.
 type Collector struct {
 	clock   clock.Clock
 	gauges  []gauge

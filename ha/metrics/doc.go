@@ -5,8 +5,9 @@
 //	collector := metrics.NewCollector("orders", "db1")
 //	service, err := api.Open(ctx, api.Config{Listen: "127.0.0.1:8008", Metrics: collector})
 //
-// For the metrics of store requests, also pass the store through [Collector.Measure]. A Node without
-// such an API gets its Collector from [NewNode]. You can register a Collector in a registry of your own.
+// For the metrics of store requests, also pass the store through [Collector.Measure]. A Node
+// without such an API gets its Collector from [NewNode]. You can register a Collector in a registry
+// of your own.
 //
 // The Collector reads only from memory, so it works while the store or PostgreSQL is unresponsive.
 // As in Patroni, all metrics have the labels scope (the cluster) and name (the node), so the

@@ -120,7 +120,7 @@ func TestAdopted(t *testing.T) {
 		"another client without a position":  {one, only, only, []pg.Walsender{sender("pg_receivewal", 0, 0)}, true},
 		"no walsenders":                      {one, two, two, nil, true},
 	} {
-		got, missing := Adopted(pg.SyncView{Setting: c.shows, Senders: c.senders}, c.from, c.to)
+		got, missing := isAdopted(pg.SyncView{Setting: c.shows, Senders: c.senders}, c.from, c.to)
 		require.Equal(t, c.want, got, name)
 		require.Equal(t, c.want, len(missing) == 0, name)
 	}

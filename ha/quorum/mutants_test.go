@@ -46,7 +46,7 @@ func settingFirst(which func(View, Step) bool) mutant {
 // recordFirst writes the record before the proof.
 func recordFirst(v View) Step {
 	s := Next(v)
-	if s.Kind == WriteSetting && s.Proves && !s.Record.Equal(v.Recorded) {
+	if s.Kind == WriteSetting && s.proves && !s.Record.Equal(v.Recorded) {
 		s.Kind = WriteRecord
 	}
 	return s
@@ -73,7 +73,7 @@ func swapIncarnations(v View) Step {
 // plainRaise is a mutant that wrongly assumes that walsenders show the K of an ANY setting.
 func plainRaise(v View) Step {
 	s := Next(v)
-	if s.Kind == WriteSetting && s.Proves {
+	if s.Kind == WriteSetting && s.proves {
 		s.Setting = s.Record.Setting()
 	}
 	return s
@@ -82,7 +82,7 @@ func plainRaise(v View) Step {
 // oneDummy is a mutant that ignores the priorities that the walsenders already show.
 func oneDummy(v View) Step {
 	s := Next(v)
-	if s.Kind == WriteSetting && IsProbe(s.Setting) {
+	if s.Kind == WriteSetting && isProbe(s.Setting) {
 		names := slices.DeleteFunc(slices.Clone(s.Setting.Names), isDummy)
 		s.Setting.Names = append([]string{dummy}, names...)
 	}
@@ -109,7 +109,7 @@ func earlyBarrier(v View) Step {
 // trustsFile assumes that the configuration file has no pending value.
 func trustsFile(v View) Step {
 	if !v.wroteSetting() {
-		v.Progress = Progress{Wrote: true, Setting: v.Sync.Setting, Sound: v.sound()}
+		v.Progress = Progress{wrote: true, setting: v.Sync.Setting, sound: v.sound()}
 	}
 	return Next(v)
 }
@@ -118,8 +118,8 @@ func trustsFile(v View) Step {
 // that resumes after a crash cannot tell that the repair is unfinished.
 func repairWithoutProbe(v View) Step {
 	s := Next(v)
-	if s.Kind == WriteSetting && s.Proves && s.Record.Equal(v.Recorded) {
-		s.Setting, s.Proves = v.Recorded.Setting(), false
+	if s.Kind == WriteSetting && s.proves && s.Record.Equal(v.Recorded) {
+		s.Setting, s.proves = v.Recorded.Setting(), false
 	}
 	return s
 }

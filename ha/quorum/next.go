@@ -14,9 +14,9 @@ import (
 // the earlier ones.
 func Next(v View) Step {
 	step := v.next()
-	step.Alarms = alarms(v.Sync)
-	if len(step.Alarms) > 0 {
-		step.Why += "; alarm: " + strings.Join(step.Alarms, "; ")
+	step.alarms = alarms(v.Sync)
+	if len(step.alarms) > 0 {
+		step.Why += "; alarm: " + strings.Join(step.alarms, "; ")
 	}
 	return step
 }
@@ -35,7 +35,7 @@ func (v View) next() Step {
 		return step
 	}
 	goal := v.goal()
-	repairing := v.Recorded.K > 0 && IsProbe(v.Sync.Setting) && !v.sound()
+	repairing := v.Recorded.K > 0 && isProbe(v.Sync.Setting) && !v.sound()
 	switch {
 	case goal.narrows && covers(v.Sync.Setting, goal.record):
 		return v.claim(goal) // already in progress
@@ -56,7 +56,7 @@ func (v View) next() Step {
 
 // set returns a WriteSetting step.
 func (v View) set(s pg.SyncSetting, proves bool, why string) Step {
-	return Step{Kind: WriteSetting, Record: v.Recorded, Setting: s, Proves: proves, Why: why}
+	return Step{Kind: WriteSetting, Record: v.Recorded, Setting: s, proves: proves, Why: why}
 }
 
 // follow applies the setting of the record, which is always safe.
@@ -107,16 +107,16 @@ func (v View) claim(goal target) Step {
 		step.Why += "; first rewriting the current setting to override any pending value"
 		return step
 	}
-	if to.K > 0 && (!p.Proves || !covers(v.Sync.Setting, to)) {
+	if to.K > 0 && (!p.proves || !covers(v.Sync.Setting, to)) {
 		step := on(WriteSetting)
 		step.Setting = v.proof(to)
-		step.Proves = true
+		step.proves = true
 		return step
 	}
 	if p.Barrier == 0 {
 		// A walsender that still uses the old setting can acknowledge commits with fewer copies,
 		// and a barrier that was read now would not cover those commits.
-		if adopted, missing := Adopted(v.Sync, v.listed(), v.Sync.Setting); !adopted {
+		if adopted, missing := isAdopted(v.Sync, v.listed(), v.Sync.Setting); !adopted {
 			return on(AwaitAdoption, missing...)
 		}
 		if to.K == 0 {
@@ -124,7 +124,7 @@ func (v View) claim(goal target) Step {
 		}
 		// The setting may have been empty. Commits then do not wait for any standby until the
 		// checkpointer has loaded the new setting; see Checkpoints.
-		if !p.Armed && !v.sound() {
+		if !p.armed && !v.sound() {
 			return on(Checkpoint)
 		}
 		return on(ReadBarrier)
@@ -140,7 +140,7 @@ func (v View) claim(goal target) Step {
 // listed returns a setting with every name that a walsender may still consider part of
 // synchronous_standby_names. The K of the result is not meaningful.
 func (v View) listed() pg.SyncSetting {
-	all := pg.SyncSetting{Method: pg.SyncAny, K: max(1, v.Sync.Setting.K), Names: slices.Clone(v.Progress.Before)}
+	all := pg.SyncSetting{Method: pg.SyncAny, K: max(1, v.Sync.Setting.K), Names: slices.Clone(v.Progress.before)}
 	for _, m := range v.Recorded.Members {
 		all.Names = append(all.Names, m.String())
 	}

@@ -15,21 +15,21 @@ const Checkpoints = 2
 // the server, or whenever the state is uncertain. View.After and Progress.Read return updated
 // copies.
 type Progress struct {
-	// Setting is the last setting that this caller applied and that a new session showed. It is
+	// setting is the last setting that this caller applied and that a new session showed. It is
 	// valid only if Wrote is true.
-	Setting pg.SyncSetting
-	Wrote   bool
-	// Proves is true if Setting was chosen so that each walsender's priority shows whether it has
+	setting pg.SyncSetting
+	wrote   bool
+	// proves is true if setting was chosen so that each walsender's priority shows whether it has
 	// reloaded the setting.
-	Proves bool
-	// Before lists the names that a walsender may still consider part of synchronous_standby_names.
-	Before []string
-	// Sound is true if all acknowledged commits have the copies that the record claims. It is false
+	proves bool
+	// before lists the names that a walsender may still consider part of synchronous_standby_names.
+	before []string
+	// sound is true if all acknowledged commits have the copies that the record claims. It is false
 	// while an unsafe setting is being repaired.
-	Sound bool
-	// Armed is true if the CHECKPOINTs finished while a non-empty setting was in effect, so that
+	sound bool
+	// armed is true if the CHECKPOINTs finished while a non-empty setting was in effect, so that
 	// backends wait for standbys.
-	Armed bool
+	armed bool
 	// Barrier is the primary's flush position, read after all walsenders had reloaded Setting, or
 	// 0.
 	Barrier pg.LSN
@@ -39,7 +39,7 @@ type Progress struct {
 // pending in the configuration files. Otherwise an earlier tracker may have written a value without
 // reloading it.
 func (v View) wroteSetting() bool {
-	return v.Progress.Wrote && v.Progress.Setting.Equal(v.Sync.Setting)
+	return v.Progress.wrote && v.Progress.setting.Equal(v.Sync.Setting)
 }
 
 // sound returns Progress.Sound, or infers its value for a caller that has no progress yet. The
@@ -47,9 +47,9 @@ func (v View) wroteSetting() bool {
 // the record never claims acknowledgments that commits did not wait for.
 func (v View) sound() bool {
 	if v.wroteSetting() {
-		return v.Progress.Sound
+		return v.Progress.sound
 	}
-	return v.Recorded.K > 0 && Safe(v.Recorded, v.Sync.Setting) && !IsProbe(v.Sync.Setting)
+	return v.Recorded.K > 0 && Safe(v.Recorded, v.Sync.Setting) && !isProbe(v.Sync.Setting)
 }
 
 // settled reports whether it is proven that all past and future commits have the copies that c
@@ -58,7 +58,7 @@ func (v View) settled(c Config) bool {
 	p := v.Progress
 	// A barrier covers all earlier commits only if every walsender provably used the current setting
 	// when the barrier was read.
-	hasValidBarrier := v.wroteSetting() && p.Proves && p.Barrier != 0
+	hasValidBarrier := v.wroteSetting() && p.proves && p.Barrier != 0
 	if !hasValidBarrier || !covers(v.Sync.Setting, c) {
 		return false
 	}
@@ -74,9 +74,9 @@ func (v View) After(step Step) Progress {
 	case WriteSetting:
 		return v.afterSetting(step)
 	case WriteRecord:
-		p.Sound = p.Sound || step.Record.K > 0 && v.settled(step.Record)
+		p.sound = p.sound || step.Record.K > 0 && v.settled(step.Record)
 	case Checkpoint:
-		p.Armed = true
+		p.armed = true
 	default:
 	}
 	return p
@@ -84,21 +84,21 @@ func (v View) After(step Step) Progress {
 
 func (v View) afterSetting(step Step) Progress {
 	before := v.Sync.Setting
-	next := Progress{Setting: step.Setting, Wrote: true, Proves: step.Proves, Before: slices.Clone(before.Names)}
+	next := Progress{setting: step.Setting, wrote: true, proves: step.proves, before: slices.Clone(before.Names)}
 	if v.wroteSetting() && v.Progress.Barrier == 0 {
-		next.Before = append(next.Before, v.Progress.Before...)
+		next.before = append(next.before, v.Progress.before...)
 	}
-	slices.Sort(next.Before)
-	next.Before = slices.Compact(next.Before)
+	slices.Sort(next.before)
+	next.before = slices.Compact(next.before)
 	if before.Empty() || step.Setting.Empty() {
 		return next
 	}
 	// An unsafe setting may have acknowledged commits with fewer copies than the record claims.
 	if Safe(v.Recorded, before) {
-		next.Sound = v.sound() || v.Recorded.K > 0 && v.settled(v.Recorded)
+		next.sound = v.sound() || v.Recorded.K > 0 && v.settled(v.Recorded)
 	}
 	if v.wroteSetting() {
-		next.Armed = v.Progress.Armed
+		next.armed = v.Progress.armed
 	}
 	return next
 }
@@ -106,7 +106,7 @@ func (v View) afterSetting(step Step) Progress {
 // Read returns the progress after a ReadBarrier step. The view must have been read after Next
 // returned that step. A view with a different setting is ignored.
 func (p Progress) Read(view pg.SyncView) Progress {
-	if p.Wrote && p.Setting.Equal(view.Setting) {
+	if p.wrote && p.setting.Equal(view.Setting) {
 		p.Barrier = view.Flush
 	}
 	return p

@@ -52,9 +52,9 @@ func covers(s pg.SyncSetting, c Config) bool {
 		!slices.ContainsFunc(listed, func(name string) bool { return !hasMember(c.Members, name) })
 }
 
-// IsProbe reports whether s was created by Probe. Such a setting is used only during a change, so
+// isProbe reports whether s was created by Probe. Such a setting is used only during a change, so
 // it marks an unfinished one.
-func IsProbe(s pg.SyncSetting) bool {
+func isProbe(s pg.SyncSetting) bool {
 	return s.Method == pg.SyncFirst && !s.Empty() && isDummy(s.Names[0])
 }
 
@@ -120,14 +120,14 @@ func priority(s pg.SyncSetting, name string) int {
 	}
 }
 
-// Adopted reports whether the view argument proves that every walsender has switched from the old
+// isAdopted reports whether the view argument proves that every walsender has switched from the old
 // setting (from) to the new setting (to), or to an equivalent one. If not, it also returns what is
 // missing. The proof requires that the change is visible in the walsenders' priorities. A change
 // from ANY 1 to ANY 2 with the same names never is.
 //
 // Adopted does not check the backends. If the old setting was empty, backends wait for standbys
 // only after two CHECKPOINTs have finished.
-func Adopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
+func isAdopted(view pg.SyncView, from, to pg.SyncSetting) (bool, []string) {
 	if !view.Setting.Equal(to) {
 		return false, []string{fmt.Sprintf("a new session shows '%s'", view.Setting)}
 	}

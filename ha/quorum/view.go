@@ -74,16 +74,16 @@ type Step struct {
 	Record Config
 	// Setting is the setting to apply.
 	Setting pg.SyncSetting
-	// Proves is true for a WriteSetting step if every walsender will show when it has reloaded the
+	// proves is true for a WriteSetting step if every walsender will show when it has reloaded the
 	// setting.
-	Proves bool
+	proves bool
 	// Why is the human-readable purpose of the step.
 	Why string
 	// Waits describes the walsenders and members that the step is waiting for.
 	Waits []string
-	// Alarms lists findings that need an operator's attention, such as two walsenders with the same
+	// alarms lists findings that need an operator's attention, such as two walsenders with the same
 	// name. They are also included in Why.
-	Alarms []string
+	alarms []string
 }
 
 // String formats the step for logs and test scripts.

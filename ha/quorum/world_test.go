@@ -340,7 +340,7 @@ func (u *universe) decide(s state) decision {
 		d.repaired = step.Record.K > view.Recorded.K || len(step.Record.Members) < len(view.Recorded.Members) && step.Record.K > 0
 	case WriteSetting:
 		d.writes = u.settings.id(step.Setting)
-		d.repaired = IsProbe(view.Sync.Setting) && !IsProbe(step.Setting) && view.Recorded.K > 0
+		d.repaired = isProbe(view.Sync.Setting) && !isProbe(step.Setting) && view.Recorded.K > 0
 	case ReadBarrier:
 		progress = view.Progress.Read(view.Sync)
 	default:

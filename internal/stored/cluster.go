@@ -468,13 +468,6 @@ func (c Cluster) SeenBy(timeline pg.Timeline, flushed pg.LSN, senders []pg.Walse
 	return seen
 }
 
-// Seen is like SeenBy for a primary whose flush position is unknown.
-//
-// Deprecated: use SeenBy.
-func (c Cluster) Seen(timeline pg.Timeline, senders []pg.Walsender) map[string]pg.Position {
-	return c.SeenBy(timeline, math.MaxUint64, senders)
-}
-
 // HighestPledge returns the highest term that any node reports having voted in, followed or chosen
 // for a transaction of its own (Member.Pledge).
 func (c Cluster) HighestPledge() uint64 {

@@ -84,7 +84,8 @@ func (g *gate) endLogins(ctx context.Context) error {
 	if server == nil || g.server.isSessionless(ctx, server) {
 		return nil
 	}
-	// The processes are listed first, so that one which finishes its login meanwhile is left to endClients.
+	// The processes are listed first, so that one which finishes its login meanwhile is left to
+	// endClients.
 	connections := process.Connections(server.pid)
 	return g.sessions.withProbe(ctx, "list the sessions", func(p *probe) error {
 		sessions, err := p.Rows(ctx, "SELECT pid FROM pg_stat_get_activity(NULL)")

@@ -21,9 +21,9 @@ import (
 	"github.com/pghad/pghad/internal/postgres/host"
 )
 
-// This file preloads the module in internal/postgres/module. Only the command line names it, so that a copy of the data
-// starts on any host, and so that the user's files cannot displace it. If a service starts the server,
-// the managed settings have to name it instead.
+// This file preloads the module in internal/postgres/module. Only the command line names it, so
+// that a copy of the data starts on any host, and so that the user's files cannot displace it. If a
+// service starts the server, the managed settings have to name it instead.
 
 // moduleName is the entry of pg.Status.Pending for a server that has to start again to load or unload
 // the module.

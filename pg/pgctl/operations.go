@@ -13,8 +13,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// Init implements pg.Controller. An interrupted initdb is restarted from scratch. Like Adopt and TakeOver,
-// Init returns pg.ErrUnsupported if the commit module or the guard is unavailable, unless Config opts out.
+// Init implements pg.Controller. An interrupted initdb is restarted from scratch. Like Adopt and
+// TakeOver, Init returns pg.ErrUnsupported if the commit module or the guard is unavailable, unless
+// Config opts out.
 func (c *Controller) Init(ctx context.Context) error {
 	return c.opLock.run(ctx, "initialize data directory", func(ctx context.Context) error {
 		if err := c.bootstrapper.init(ctx); err != nil {

@@ -98,8 +98,8 @@ type Routine struct {
 // Maintain returns the routine work that is due.
 func Maintain(v Following) Routine {
 	r := Routine{Connected: v.Server.StreamsFrom(v.Current.Upstream), Eligible: v.Eligible()}
-	// The received WAL may end in a partial record; see pg.Controller.Position. If that is the first record of a
-	// timeline, the node's position is still on the previous one.
+	// The received WAL may end in a partial record; see pg.Controller.Position. If that is the
+	// first record of a timeline, the node's position is still on the previous one.
 	held := v.Server.Held()
 	held.LSN = min(held.LSN, v.Server.Replayed)
 	if r.Eligible && held.Timeline > v.Saved && held.LSN > v.Server.Lineage.Begin(held.Timeline) {

@@ -75,7 +75,8 @@ type View struct {
 	// LeaderHasWaivedLease is true if the leader has waived its lease, so that its members may depose it
 	// before its lock expires.
 	LeaderHasWaivedLease bool
-	// SuspectingMembers lists the recorded members that suspect the leader. It is unrelated to Plan.Missing.
+	// SuspectingMembers lists the recorded members that suspect the leader. It is unrelated to
+	// Plan.Missing.
 	SuspectingMembers []quorum.Member
 	// FormerLockHolder is the node whose leader lock key was deleted manually and that has not released
 	// the lock yet.
@@ -86,8 +87,8 @@ type View struct {
 	Electorate []quorum.Member
 	Winner     quorum.Member
 	Votes      []Vote
-	// QuorumHasChanged is true if the quorum record has changed since the election was opened. Only a leader
-	// writes it, so the store must have been restored or repaired.
+	// QuorumHasChanged is true if the quorum record has changed since the election was opened. Only
+	// a leader writes it, so the store must have been restored or repaired.
 	QuorumHasChanged bool
 	// Stalled is true if the election was opened with CodeStalled.
 	Stalled bool
@@ -130,22 +131,23 @@ type View struct {
 	// agent that is down does not count.
 	PrimaryHasExited bool
 
-	// FollowsClusterPromotion is true for the first election after a standby cluster was promoted. The nodes'
-	// positions are unknown, so the election waits for all running nodes until the deadline.
+	// FollowsClusterPromotion is true for the first election after a standby cluster was promoted.
+	// The nodes' positions are unknown, so the election waits for all running nodes until the
+	// deadline.
 	FollowsClusterPromotion bool
 	// Required lists the members that may have more WAL than all other nodes. It applies while
 	// FollowsClusterPromotion is true. Only an operator can decide the election without the votes of these
 	// members.
 	Required []quorum.Member
-	// Peak is the highest position that a standby leader has published. It applies while FollowsClusterPromotion is
-	// true.
+	// Peak is the highest position that a standby leader has published. It applies while
+	// FollowsClusterPromotion is true.
 	Peak pg.Position
 
 	// Gone lists the recorded members whose names are used by a new incarnation, so that their data
 	// has probably been replaced.
 	Gone []quorum.Member
-	// TimeSinceLastChange is the time since a vote last arrived or a recorded node last appeared or disappeared.
-	// Only time during which nodes could vote is counted.
+	// TimeSinceLastChange is the time since a vote last arrived or a recorded node last appeared or
+	// disappeared. Only time during which nodes could vote is counted.
 	TimeSinceLastChange time.Duration
 
 	// RunningNodes lists the recorded members whose agents are running, regardless of their servers.
@@ -154,8 +156,8 @@ type View struct {
 	// The remaining fields mainly apply to async mode.
 
 	// Present lists the running nodes. The election waits for their votes until the deadline in
-	// three cases: in async mode, while FollowsClusterPromotion is true, and if the best candidate is delayed
-	// or impaired (see Choose).
+	// three cases: in async mode, while FollowsClusterPromotion is true, and if the best candidate
+	// is delayed or impaired (see Choose).
 	Present []string
 	// Published is the recorded primary's last published position.
 	Published pg.Position

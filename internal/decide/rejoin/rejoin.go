@@ -64,10 +64,11 @@ type View struct {
 	Checkpointed   pg.Timeline // the timeline in the primary's control file
 	Recorded       bool        // this incarnation is a recorded node, so its copy may be needed
 	MayDiscardData bool        // the primary has confirmed that enough other members have caught up
-	// CanAskPrimary is true if the caller carries out the action Ask. Otherwise that plan explains how to do so.
+	// CanAskPrimary is true if the caller carries out the action Ask. Otherwise that plan explains
+	// how to do so.
 	CanAskPrimary bool
-	// MustCloneAlongside is true if the primary has answered that this copy is needed, and that k cannot be
-	// reached without this node's acknowledgments.
+	// MustCloneAlongside is true if the primary has answered that this copy is needed, and that k
+	// cannot be reached without this node's acknowledgments.
 	MustCloneAlongside    bool
 	AlongsideCloneProblem string // why a clone alongside the data is currently impossible, or ""
 	ElectionOpen          bool

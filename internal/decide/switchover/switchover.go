@@ -15,8 +15,8 @@
 //
 // Only the leader calls Decide, with a valid lease, and it writes each phase conditional on the
 // lock's token. Elapsed is measured from when that node first saw the phase, so a new leader allows
-// the full time again. After a failed HandOver, set HandoverFailure to the reason, even if the server was
-// restarted in between.
+// the full time again. After a failed HandOver, set HandoverFailure to the reason, even if the
+// server was restarted in between.
 package switchover
 
 import (

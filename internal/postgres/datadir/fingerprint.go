@@ -72,9 +72,9 @@ func ParseDigest(f pg.Fingerprint) ([]Span, error) {
 	return spans, nil
 }
 
-// Fingerprint implements pg.Controller.Fingerprint for the WAL files in directory. The digest covers the
-// record and the WAL just before it. It never covers the padding after a segment switch, which a
-// standby does not always receive.
+// Fingerprint implements pg.Controller.Fingerprint for the WAL files in directory. The digest
+// covers the record and the WAL just before it. It never covers the padding after a segment switch,
+// which a standby does not always receive.
 func Fingerprint(directory string, at pg.Position) (pg.Fingerprint, error) {
 	files, geometry, err := listSegments(directory)
 	if err != nil {

@@ -62,8 +62,8 @@ func (k *Keeper) shelveLinked(s swap.Site, to string) error {
 	return k.user.Rename(temporary, filepath.Join(k.cfg.DataDir, s.Link))
 }
 
-// Discard moves the current data away as pg.Controller.Retain does, so that the node is re-cloned. It returns
-// the new location. Repeating the call resumes it.
+// Discard moves the current data away as pg.Controller.Retain does, so that the node is re-cloned.
+// It returns the new location. Repeating the call resumes it.
 func (k *Keeper) Discard(ctx context.Context, label string) (string, error) {
 	if err := k.swap.Repair(); err != nil {
 		return "", err

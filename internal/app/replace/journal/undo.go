@@ -29,7 +29,8 @@ type undoPoint struct {
 
 // nextUndoPoint determines which data --undo returns to after the node has replaced its data with
 // that of generation g. The last and old arguments describe the data that is being replaced.
-// Consecutive restores without --finish count as attempts at one recovery, and --undo skips all of them.
+// Consecutive restores without --finish count as attempts at one recovery, and --undo skips all of
+// them.
 func nextUndoPoint(last undoPoint, old safeguard.Marker, g stored.Generation) undoPoint {
 	first := g
 	for repeatsRestore(first) {
