@@ -107,6 +107,8 @@ linters:
       excludes:
         - G104 # errcheck already reports unhandled errors, with better exceptions
         - G404 # math/rand serves only jitter and simulations, and gosec reports it inconsistently between runs
+        - G703 # the operator chooses the paths, and the taint analysis is inconsistent between runs
+        - G704 # likewise for the addresses of the nodes
     govet:
       enable-all: true
       disable:
@@ -214,21 +216,9 @@ linters:
       # SQL repeats column names, and selects all columns of subqueries and of unnest.
       - path: ^dcs/postgres/statements\.go$
         linters: [dupword, unqueryvet]
-      # The tests of a package may use the constructors that are deprecated in favor of those in package ha.
-      - path: ^ha/.*_test\.go$
-        linters: [staticcheck]
-        text: SA1019
       # This function is quoted in docs/library.md, and defers Close as most programs do.
       - path: ^examples/agent/run/guide_test\.go$
         linters: [errcheck]
-      # This program is quoted in docs/embedding.md. Its operator chooses the file that it checks.
-      - path: ^examples/policy/main\.go$
-        linters: [gosec]
-        text: G703
-      # A deprecated alias needs only its deprecation notice.
-      - path: ^ha/deprecated\.go$
-        linters: [revive]
-        text: "^exported:"
       # Table tests and scenarios are long, repeat themselves and use numbers freely.
       - path: _test\.go$
         linters: [dupl, dupword, errname, gosec, nestif, unparam, forcetypeassert, noctx]
@@ -242,6 +232,12 @@ linters:
       # The conformance suites and test clusters are test code outside _test.go files.
       - path: ^(dcs/dcstest|pg/pgtest|internal/pgmodel|ha/hatest|internal/test/testbed|internal/test/workload)/
         linters: [dupl]
+      # The suite injects faults into the files and processes of its own temporary servers.
+      - path: ^pg/pgtest/
+        linters: [gosec, noctx]
+      # errcheck mistakes a range over this iterator for an unchecked call.
+      - linters: [errcheck]
+        text: "admin\\.Watch"
 
 formatters:
   enable:

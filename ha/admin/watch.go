@@ -84,7 +84,7 @@ func Watch(ctx context.Context, target Target) iter.Seq2[Event, error] {
 		updates := f.target.Store.Watch(watchCtx, f.prefix)
 		defer func() {
 			cancel()
-			for range updates { //nolint:revive // waits until the store's watch has ended
+			for range updates { // waits until the store's watch has ended
 			}
 		}()
 		synced := false

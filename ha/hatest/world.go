@@ -104,9 +104,6 @@ func (w *World) Cluster() *pgmodel.Cluster {
 // Trace returns a hash of all events so far. The same seed and code always produce the same hash.
 func (w *World) Trace() uint64 { return uint64(w.world.Trace) }
 
-// eventCount returns the number of events executed so far.
-func (w *World) eventCount() uint64 { return w.world.Events }
-
 // KillAgent kills a host's agent as SIGKILL would. Its server keeps running.
 func (w *World) KillAgent(name string) {
 	if h := w.world.host(name); h != nil && h.Agent != nil {
@@ -152,9 +149,6 @@ func (w *World) Cut(from, to string) { w.world.Cut(from, to) }
 
 // Heal reverts one call to [World.Cut].
 func (w *World) Heal(from, to string) { w.world.Heal(from, to) }
-
-// isReachable reports whether traffic from one host arrives at another.
-func (w *World) isReachable(from, to string) bool { return w.world.Reachable(from, to) }
 
 // CutPeers blocks all requests between a host's agent and the other agents. It does not affect the
 // host's server or its connection to the store. Each call needs its own call to [World.HealPeers].

@@ -88,7 +88,7 @@ func TestClusterIsNotCreatedWithoutGuard(t *testing.T) {
 			}
 			return nil
 		})
-		cfg.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{
+		cfg.Logger = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{ //nolint:sloglint // the handler must see the attributes
 			Level: slog.LevelWarn,
 			ReplaceAttr: func(_ []string, attr slog.Attr) slog.Attr {
 				if strings.Contains(attr.Value.String(), "pg.FeatureNoGuard") {

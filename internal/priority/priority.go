@@ -35,7 +35,7 @@ func Reset(pid int) {
 		renice(pid, 0)
 	}
 	if score := os.Getenv("PG_OOM_ADJUST_VALUE"); score != "" {
-		_ = os.WriteFile(procfs.Path(pid, "oom_score_adj"), []byte(score), 0) //nolint:gosec // the process may have exited
+		_ = os.WriteFile(procfs.Path(pid, "oom_score_adj"), []byte(score), 0)
 	}
 }
 

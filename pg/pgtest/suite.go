@@ -131,7 +131,7 @@ func (suite Suite) skipIfUnsuitable(t *testing.T, template string) {
 			t.Skip(reason)
 		}
 	}
-	text, err := os.ReadFile(filepath.Join(template, "PG_VERSION")) //nolint:gosec // the suite's own directory
+	text, err := os.ReadFile(filepath.Join(template, "PG_VERSION"))
 	require.NoError(t, err)
 	major, err := strconv.Atoi(strings.TrimSpace(string(text)))
 	require.NoError(t, err)
@@ -156,7 +156,7 @@ func (suite Suite) newServers(t *testing.T, template string, names []string) *re
 	t.Cleanup(s.close) // runs after the nodes' cleanups, which are registered later
 	for _, name := range names {
 		n := suite.newNode(t, name)
-		out, err := exec.CommandContext(t.Context(), "cp", "-a", template+"/.", n.host.DataDir).CombinedOutput() //nolint:gosec // the suite's own directories
+		out, err := exec.CommandContext(t.Context(), "cp", "-a", template+"/.", n.host.DataDir).CombinedOutput()
 		require.NoError(t, err, string(out))
 		s.nodes[name] = n
 	}
@@ -187,7 +187,7 @@ func (suite Suite) newNode(t *testing.T, name string) *node {
 	root, err := os.MkdirTemp("", "pgtest") //nolint:usetesting // the server's user needs access, and the socket path must be short
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, pgdirs.RemoveAll(root)) })
-	require.NoError(t, os.Chmod(root, 0o755)) //nolint:gosec // the server may run as another user
+	require.NoError(t, os.Chmod(root, 0o755))
 	host := newHost(name, root, freePort(t))
 	n := &node{Controller: suite.New(t, host), t: t, host: host, binDir: suite.BinDir}
 	t.Cleanup(func() {
@@ -205,7 +205,7 @@ func (suite Suite) newNode(t *testing.T, name string) *node {
 // WAL retained only by slots, queries that can block replay indefinitely, and no timeout on
 // replication connections.
 func newHost(name, root string, port int) Host {
-	return Host{ //nolint:gosec // the password of a temporary server
+	return Host{
 		Name:                name,
 		DataDir:             filepath.Join(root, "data"),
 		StateDir:            filepath.Join(root, "state"),

@@ -155,7 +155,7 @@ func (f *autoFailover) configure(name string) error {
 	file := filepath.Join(f.machines[name].Data, "pg_hba.conf")
 	rules, err := os.ReadFile(file) //nolint:gosec // the file belongs to the benchmark
 	if err == nil {
-		err = os.WriteFile(file, append([]byte("host all "+clientRole+" "+f.hosts[name].Subnet()+" scram-sha-256\n"), rules...), 0o600) //nolint:gosec // the existing file keeps its owner
+		err = os.WriteFile(file, append([]byte("host all "+clientRole+" "+f.hosts[name].Subnet()+" scram-sha-256\n"), rules...), 0o600)
 	}
 	return err
 }

@@ -37,7 +37,7 @@ func mountDisk(cluster *testbed.Cluster, name string) (dir string, err error) {
 		return "", fmt.Errorf("mount a small disk for node %s: %w", name, err)
 	}
 	// The mount hides the files that NewCluster created, so create them again.
-	err = errors.Join(account.Own(dir), account.MakeDir(filepath.Join(dir, "run")), os.WriteFile(config, text, 0o600)) //nolint:gosec // the original path
+	err = errors.Join(account.Own(dir), account.MakeDir(filepath.Join(dir, "run")), os.WriteFile(config, text, 0o600))
 	for _, log := range []string{"pghad.log", "postgres.log"} {
 		err = errors.Join(err, mountLog(account, dir+"-"+log, filepath.Join(dir, log)))
 	}

@@ -70,7 +70,7 @@ func sharedFiles() string {
 		cmp.Or(os.Getenv("AWS_SHARED_CREDENTIALS_FILE"), config.DefaultSharedCredentialsFilename()),
 		cmp.Or(os.Getenv("AWS_CONFIG_FILE"), config.DefaultSharedConfigFilename()),
 	} {
-		if file, err := os.Stat(path); err == nil { //nolint:gosec // the user configures the paths
+		if file, err := os.Stat(path); err == nil {
 			fmt.Fprintf(&state, "%s %d %s\n", path, file.Size(), file.ModTime())
 		}
 	}

@@ -78,7 +78,7 @@ func newEmbeddedEtcd(program, dir string) (*testbed.Store, error) {
 	}
 	url := fmt.Sprintf("http://127.0.0.1:%d", ports[0])
 	folder := filepath.Join(dir, "etcd")
-	if err := os.Mkdir(folder, 0o700); err != nil { //nolint:gosec // inside the demo's own directory
+	if err := os.Mkdir(folder, 0o700); err != nil {
 		return nil, fmt.Errorf("could not create the etcd directory: %w", err)
 	}
 	return testbed.StoreOf(testbed.StoreEtcd, []string{url}, testbed.NewServer(testbed.ServerConfig{

@@ -45,7 +45,7 @@ func countCrashes(ctx context.Context, cfg *config.Config, logger *slog.Logger) 
 	if len(crashes) >= maxCrashes && replaceDamagedData(ctx, cfg, logger) {
 		crashes = nil
 	}
-	if err := os.WriteFile(path, append(crashes, '.'), 0o600); err != nil { //nolint:gosec // in the configured directory
+	if err := os.WriteFile(path, append(crashes, '.'), 0o600); err != nil {
 		logger.WarnContext(ctx, "could not record the start of the embedded etcd member", "error", err)
 	}
 	ctx, cancel := context.WithCancel(ctx)

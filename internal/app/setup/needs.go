@@ -282,7 +282,7 @@ func checkEmpty(n Needs, dir string, found *problems) {
 
 // existingParent returns dir, or else the closest directory above it that exists.
 func existingParent(dir string) string {
-	if _, err := os.Stat(dir); err != nil && dir != filepath.Dir(dir) { //nolint:gosec // the operator names the directory
+	if _, err := os.Stat(dir); err != nil && dir != filepath.Dir(dir) {
 		return existingParent(filepath.Dir(dir))
 	}
 	return dir

@@ -157,7 +157,7 @@ func parseVersion(text string) (int, error) {
 func Check(dir string) error {
 	for _, name := range binaries {
 		path := filepath.Join(dir, name)
-		info, err := os.Stat(path) //nolint:gosec // a configured directory
+		info, err := os.Stat(path)
 		if err == nil && (info.IsDir() || info.Mode()&0o111 == 0) {
 			err = errors.New("not an executable file")
 		}

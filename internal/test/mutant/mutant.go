@@ -60,7 +60,7 @@ func (m *Mutant) Overlay(dir, root string) (string, error) {
 			return "", fmt.Errorf("the patch of mutant %s no longer applies; update it to inject the same defect into the current code: %w", m.Name, err)
 		}
 		replace[path] = filepath.Join(dir, fmt.Sprintf("%d-%s", n, filepath.Base(path)))
-		if err := os.WriteFile(replace[path], []byte(patched), 0o600); err != nil { //nolint:gosec // into the caller's directory
+		if err := os.WriteFile(replace[path], []byte(patched), 0o600); err != nil {
 			return "", fmt.Errorf("mutant %s: %w", m.Name, err)
 		}
 	}

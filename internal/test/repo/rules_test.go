@@ -176,7 +176,7 @@ var rules = []rule{
 	{
 		description: "the custom agent example must not depend on a store or a database client",
 		from:        []string{"./examples/agent"},
-		only: []string{"std", "./dcs", "./dcs/lock", "./pg", "./ha/...", "./internal/...", "github.com/benbjohnson/clock"},
+		only:        []string{"std", "./dcs", "./dcs/lock", "./pg", "./ha/...", "./internal/...", "github.com/benbjohnson/clock"},
 	},
 	{
 		description: "the lock and store examples must not depend on a database client",

@@ -62,7 +62,7 @@ func accessTo(ctx context.Context, dir string, c *testbed.Cluster) (access, erro
 	if err != nil {
 		return a, err
 	}
-	return a, os.WriteFile(a.caFile, ca, 0o600) //nolint:gosec // the caller's directory
+	return a, os.WriteFile(a.caFile, ca, 0o600)
 }
 
 // tcpUserTimeout is the socket option TCP_USER_TIMEOUT of Linux.

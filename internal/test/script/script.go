@@ -91,5 +91,5 @@ func render(text string, run func(words []string) string) string {
 
 func write(t *testing.T, file, text string) {
 	t.Helper()
-	require.NoError(t, os.WriteFile(file, []byte(text), 0o600)) //nolint:gosec // test data
+	require.NoError(t, os.WriteFile(file, []byte(text), 0o600))
 }

@@ -38,7 +38,7 @@ func (c *Cluster) SaveLogs(ctx context.Context, dir, failure string) error {
 			logs, _ := c.Logs(name) // the node exists
 			for _, log := range logs {
 				if text, err := os.ReadFile(filepath.Clean(log)); err == nil { // a witness has only one log
-					errs = append(errs, os.WriteFile(filepath.Join(dir, name+"-"+filepath.Base(log)), text, 0o600)) //nolint:gosec // the test chooses the directory
+					errs = append(errs, os.WriteFile(filepath.Join(dir, name+"-"+filepath.Base(log)), text, 0o600))
 				}
 			}
 		}

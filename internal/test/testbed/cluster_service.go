@@ -29,7 +29,7 @@ func (c *Cluster) byService(node *clusterNode, first bool, settings yaml.MapSlic
 		return nil, err
 	}
 	text = fmt.Appendf(text, "external_pid_file = '%s'\ninclude '%s'\n", filepath.Join(node.dir, "pid"), filepath.Join(node.data(), "postgresql.conf"))
-	if err := os.WriteFile(file, text, 0o600); err != nil { //nolint:gosec // our own directory
+	if err := os.WriteFile(file, text, 0o600); err != nil {
 		return nil, err
 	}
 	if first {

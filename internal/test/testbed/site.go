@@ -174,7 +174,7 @@ func (s *Site) AddArchiving(host string, a Archiving) {
 	if a.Clone != "" {
 		added += fmt.Sprintf("  clone_command: [/bin/sh, -ec, %q, '{dir}', '{conninfo}']\n", a.Clone)
 	}
-	s.check(os.WriteFile(s.File(host), []byte(strings.Replace(string(text), "\npostgres:\n", added, 1)), 0o600)) //nolint:gosec // the test's own file
+	s.check(os.WriteFile(s.File(host), []byte(strings.Replace(string(text), "\npostgres:\n", added, 1)), 0o600))
 }
 
 // Start starts agents.

@@ -19,7 +19,7 @@ import (
 // TestUpgrade performs a rolling upgrade of a cluster created by the last release while clients
 // write, and downgrades one node again. No commit may be lost, and no node may be re-cloned or
 // rewound.
-func TestUpgrade(t *testing.T) {
+func TestUpgrade(t *testing.T) { //nolint:tparallel // one cluster at a time limits the load
 	t.Parallel()
 	prove.Only(t, "faults")
 	before := testbed.BuildRelease(t, testbed.LastRelease)
