@@ -8,7 +8,7 @@ import (
 )
 
 // Events contains optional callbacks. They run on the node's own goroutine, so they must return
-// promptly and must not call methods of the Node.
+// promptly and must not call any method of the Node or the Instance but Status.
 type Events struct {
 	Plan      func(PlanInfo)      // the node's plan or its reason for waiting changed
 	Election  func(ElectionInfo)  // this node performed a step of an election

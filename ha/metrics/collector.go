@@ -14,6 +14,8 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/healthmetrics"
 )
 
 // Collector is a prometheus.Collector for one node. It also serves its metrics over HTTP, so that
@@ -45,7 +47,8 @@ func newCollector(cluster, name string, clk clock.Clock) *Collector {
 			c.gauges = append(c.gauges, g)
 		}
 	}
-	c.handler = Handler(nil, c)
+	read := func(status ha.NodeStatus) clusterstate.Reading { return healthmetrics.Reading(status, clk.Now()) }
+	c.handler = Handler(nil, c, healthmetrics.New(cluster, name, c.nodeStatus, read))
 	return c
 }
 
@@ -80,7 +83,17 @@ func (c *Collector) Attach(node *ha.Node) ha.Events {
 	return c.counts.events(ha.Events{})
 }
 
-// ServeHTTP serves the metrics as [Handler] does.
+// nodeStatus returns the zero value until a node is attached.
+func (c *Collector) nodeStatus() ha.NodeStatus {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.status == nil {
+		return ha.NodeStatus{}
+	}
+	return c.status()
+}
+
+// ServeHTTP serves the metrics as [Handler] does, and adds those of the cluster's health.
 func (c *Collector) ServeHTTP(w http.ResponseWriter, r *http.Request) { c.handler.ServeHTTP(w, r) }
 
 // Handler serves the metrics of the given collectors, of the process and of the Go runtime. The logger
@@ -108,13 +121,7 @@ func (c *Collector) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(to chan<- prometheus.Metric) {
-	c.mu.Lock()
-	status := c.status
-	c.mu.Unlock()
-	if status == nil {
-		return
-	}
-	seen := newView(status(), c.clock.Now())
+	seen := newView(c.nodeStatus(), c.clock.Now())
 	for _, g := range c.gauges {
 		kind := prometheus.GaugeValue
 		if g.counter {

@@ -261,6 +261,7 @@ func (c *cluster) failOverAndBack(store dcs.Store) {
 	require.True(t, second.hasRows(c.acknowledged), "the failover lost an acknowledged row")
 	_, exported := second.get("/metrics")
 	require.Contains(t, exported, fmt.Sprintf(`pghad_outage_duration_seconds_count{cause="failover",name=%q,scope="example"} 1`, second.name))
+	require.Contains(t, exported, "pghad_tolerated_failures{")
 	first.start()
 	c.awaitReplica(first, second)
 

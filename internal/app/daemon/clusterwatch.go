@@ -1,15 +1,12 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
 	"slices"
 	"strconv"
 	"sync/atomic"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
@@ -19,8 +16,8 @@ import (
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/healthmetrics"
 	"github.com/pghad/pghad/internal/timectx"
-	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -55,22 +52,10 @@ type clusterWatch struct {
 
 // reading returns the records that the node read last. The status must contain records.
 func (w *clusterWatch) reading(status ha.NodeStatus) clusterstate.Reading {
-	now := time.Now()
-	reading := clusterstate.Reading{
-		Cluster: *status.Records,
-		At:      now,
-		MaxLag:  cmp.Or(status.Settings.MaxLag, ha.DefaultMaxLag),
-		Store:   w.embedded.Load(),
-	}
+	reading := healthmetrics.Reading(status, time.Now())
+	reading.Store = w.embedded.Load()
 	if w.storeWarnings != nil {
 		reading.StoreWarnings = w.storeWarnings()
-	}
-	if now.Sub(status.ReadAt) >= status.Timing.TTL {
-		reading.Stale = status.ReadAt
-	}
-	if status.Admitted && status.WritableUntil.After(now) {
-		reading.ServingPrimary = status.Name
-		reading.WritesRefused = status.Server.WritesRefused
 	}
 	return reading
 }
@@ -141,40 +126,4 @@ func (w *clusterWatch) saveMembers(ctx context.Context) {
 		w.logger.WarnContext(ctx, "could not save the store's member list; retrying", "error", err)
 	}
 	w.unsaved = err != nil
-}
-
-func (w *clusterWatch) descriptions() (tolerated, warnings, zone *prometheus.Desc) {
-	labels := prometheus.Labels{"scope": w.cfg.Cluster, "name": w.cfg.Node}
-	return prometheus.NewDesc("pghad_tolerated_failures", "Number of arbitrary hosts that the cluster can lose and still resume writes automatically.", nil, labels),
-		prometheus.NewDesc("pghad_health_warnings", "Number of warnings about reduced fault tolerance or differing configurations.", []string{"code"}, labels),
-		prometheus.NewDesc("pghad_survives_zone", "1 if the cluster keeps every commit and resumes writes after the loss of any one zone; absent without zones.", nil, labels)
-}
-
-// Describe implements prometheus.Collector.
-func (w *clusterWatch) Describe(out chan<- *prometheus.Desc) {
-	tolerated, warnings, zone := w.descriptions()
-	out <- tolerated
-	out <- warnings
-	out <- zone
-}
-
-// Collect implements prometheus.Collector.
-func (w *clusterWatch) Collect(out chan<- prometheus.Metric) {
-	status := w.node.Status()
-	if status.Records == nil {
-		return
-	}
-	tolerated, warnings, zone := w.descriptions()
-	health := w.reading(status).Health()
-	counts := map[string]float64{}
-	out <- prometheus.MustNewConstMetric(tolerated, prometheus.GaugeValue, float64(health.Tolerated))
-	if health.SurvivesZone != nil {
-		out <- prometheus.MustNewConstMetric(zone, prometheus.GaugeValue, map[bool]float64{true: 1}[*health.SurvivesZone])
-	}
-	for _, warning := range health.Warnings {
-		counts[warning.Code]++
-	}
-	for _, code := range warn.HealthCodes() {
-		out <- prometheus.MustNewConstMetric(warnings, prometheus.GaugeValue, counts[string(code)], string(code))
-	}
 }

@@ -29,6 +29,7 @@ import (
 	"github.com/pghad/pghad/internal/app/statedir"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/durable"
+	"github.com/pghad/pghad/internal/healthmetrics"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/pg"
 )
@@ -287,7 +288,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	err = peerAPI.serve(node,
 		hooks.withPooler,
 		changes.withAdmin(node),
-		withMetrics(logger, collector, certificates, cluster),
+		withMetrics(logger, collector, certificates, healthmetrics.New(cfg.Cluster, cfg.Node, node.Status, cluster.reading)),
 		withExplain(cfg.Namespace, cluster),
 		opts.Extensions.addRoutes,
 		run.AddRoutes,
