@@ -94,7 +94,8 @@ type NodeConfig struct {
 	// certificate that is about to expire. Each warning is one sentence, and may have a code. The
 	// function is called often and must not block.
 	Warnings func() []pg.Warning
-	// Warmth optionally returns the value of stored.Member.Warm. It is called often and must not block.
+	// Warmth optionally returns how much of the primary's cache this replica holds, in percent.
+	// It is called often and must not block.
 	Warmth func() *int
 	// Policy can veto actions that the node would take automatically.
 	Policy Policy

@@ -81,9 +81,9 @@ type QuorumTrackerConfig struct {
 	Relaxed bool
 	MaxK    int // upper limit of k; k never exceeds half of the members, rounded up
 
-	RemovalDelay time.Duration // how long a member may be down before it is removed; defaults to timing.DefaultRemovalDelay
+	RemovalDelay time.Duration // how long a member may be down before it is removed; defaults to that of Timing
 	MaxLag       uint64        // maximum lag in bytes for adding a replica; defaults to 16 MiB
-	Request      time.Duration // timeout of one request to the store or server; defaults to timing.DefaultRequest
+	Request      time.Duration // timeout of one request to the store or server; defaults to that of Timing
 
 	Clock  clock.Clock  // defaults to the real clock
 	Rand   io.Reader    // for nonces; defaults to crypto/rand

@@ -24,7 +24,7 @@ type RestartRequest struct {
 
 	// At schedules the restart by the node's wall clock. If it is zero, the restart is immediate. A
 	// scheduled restart survives a restart of the agent, but is dropped if it is overdue by more
-	// than switchover.DefaultTolerance.
+	// than five minutes.
 	At time.Time
 }
 
@@ -86,9 +86,9 @@ func (n *Node) CancelRestart(ctx context.Context) error {
 // data would leave fewer copies of the acknowledged commits than the replication mode guarantees.
 // The node then continues to replicate as before.
 //
-// It also overrides the preservation of data that may hold commits that the primary lacks (see
-// stored.Member.Preserved), and keeps a copy of that data. If there is no room for that, the error
-// wraps both admin.ErrRefused and pg.ErrDiskFull.
+// It also overrides the preservation of data that may hold commits that the primary lacks, and
+// keeps a copy of that data. If there is no room for that, the error wraps both admin.ErrRefused
+// and pg.ErrDiskFull.
 func (n *Node) Reinitialize(ctx context.Context, req ReinitializeRequest) error {
 	return n.requests.submit(ctx, &operatorRequest{Copy: true, reclone: req}, n.notify)
 }

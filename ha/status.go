@@ -71,9 +71,9 @@ type NodeStatus struct {
 	// Diverged is true if the node is preserved or a stray, so that its data may differ from the
 	// cluster's. See docs/runbooks.md.
 	Diverged bool
-	// ReplayStopped is as in stored.Member.
+	// ReplayStopped is the reason why a standby has stopped replaying WAL, or "".
 	ReplayStopped string
-	// CollationProblem is as in stored.Fitness.
+	// CollationProblem is set if queries can miss rows, because the collation version has changed.
 	CollationProblem string
 	// Witness is true if the node stores only WAL, so that its server accepts no clients.
 	Witness bool

@@ -3,7 +3,7 @@
 //
 // Consul's own sessions and transactions fit the dcs contract poorly: a session lasts at least 10 s
 // and up to twice its TTL, a lost lock is blocked for a delay, and a transaction is limited to 64
-// operations. Sessions are therefore implemented by package object.
+// operations. Sessions are therefore implemented within that one key.
 package consul
 
 import (

@@ -35,7 +35,7 @@ type SwitchoverRequest struct {
 	At time.Time
 	// Tolerance is the maximum delay between the scheduled time and the start of the switchover,
 	// for example if there was no leader at that time. A switchover that would start later fails.
-	// Zero means switchover.DefaultTolerance.
+	// Zero means five minutes.
 	Tolerance time.Duration
 
 	// Prepare is the timeout for the target to catch up while the primary still accepts writes.

@@ -19,7 +19,7 @@ import (
 type ClusterReporter interface {
 	// Cluster returns the cluster name, the most recently read records, and the time of that read.
 	// The records are nil before the first read. Cluster must not wait for the store.
-	Cluster() (name string, records *stored.Cluster, read time.Time)
+	Cluster() (name string, records *ha.Records, read time.Time)
 }
 
 // NodeCluster returns a ClusterReporter for an *ha.Node, or for a wrapper that forwards its Status.

@@ -58,7 +58,7 @@ type FixtureNode struct {
 	Store    dcs.Store
 	Locker   *lock.Locker
 	Postgres *pgmodel.Controller // a pgtest.Controller
-	Memory   *localstate.Memory
+	Memory   *ha.Memory
 	// MemberLock announces that a replica is streaming and may be a quorum member. It is nil on the
 	// initial primary.
 	MemberLock *lock.Lease
@@ -186,7 +186,7 @@ func (f *Fixture) Upstream(source, standby string) pg.Upstream {
 }
 
 // Records returns the cluster's current records.
-func (f *Fixture) Records() stored.Cluster {
+func (f *Fixture) Records() ha.Records {
 	return orPanic(ha.ReadRecords(context.Background(), f.Store.Client("fixture"), f.Keys))
 }
 

@@ -27,9 +27,9 @@ type Loss struct {
 type Report struct {
 	Opened  string   `json:"opened,omitempty"`  // RFC 3339, on Manager's clock
 	Manager string   `json:"manager,omitempty"` // the node that started the election
-	Cause   string   `json:"cause"`             // why it was started, as an election.Code
+	Cause   string   `json:"cause"`             // why it was started, as a stable code
 	Why     string   `json:"why,omitempty"`     // human-readable form of Cause
-	Choice  string   `json:"choice"`            // why the winner was chosen, as an election.Code
+	Choice  string   `json:"choice"`            // why the winner was chosen, as a stable code
 	Because string   `json:"because,omitempty"` // human-readable form of Choice
 	Needed  int      `json:"needed"`            // votes required, unless the recorded primary voted
 	By      string   `json:"by,omitempty"`      // the operator who forced the result
@@ -41,5 +41,5 @@ type Ballot struct {
 	Member   quorum.Member `json:"member"`
 	Position pg.Position   `json:"position,omitzero"` // zero if the node reported none
 	Priority int           `json:"priority,omitempty"`
-	Verdict  string        `json:"verdict"` // an election.Verdict
+	Verdict  string        `json:"verdict"` // a stable code, such as "chosen", "behind" or "priority"
 }

@@ -52,7 +52,7 @@ type KeeperConfig struct {
 	// that it acknowledged.
 	PlainNames bool
 
-	RemovalDelay time.Duration // how long a standby may be down before it is removed; defaults to timing.DefaultRemovalDelay
+	RemovalDelay time.Duration // how long a standby may be down before it is removed; defaults to that of ha.Timing
 	Clock        clock.Clock   // defaults to the real clock
 	Logger       *slog.Logger  // if nil, nothing is logged
 	// OnReport, if not nil, is called from Run's goroutine after each check of the server.

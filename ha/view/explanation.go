@@ -92,9 +92,9 @@ type NodeStatus struct {
 type Report struct {
 	Opened  string   `json:"opened"`
 	Manager string   `json:"manager"` // the node that started the election
-	Cause   string   `json:"cause"`   // an election.Code
+	Cause   string   `json:"cause"`   // a stable code, such as "no-leader", "missed" or "operator"
 	Why     string   `json:"why"`
-	Choice  string   `json:"choice"` // an election.Code
+	Choice  string   `json:"choice"` // a stable code, such as "most-advanced"
 	Because string   `json:"because"`
 	Needed  int      `json:"votes_needed"`
 	By      string   `json:"by"` // the operator who forced the result
@@ -107,5 +107,5 @@ type Ballot struct {
 	Timeline pg.Timeline `json:"timeline"`
 	LSN      pg.LSN      `json:"lsn"`
 	Priority int         `json:"priority"`
-	Verdict  string      `json:"verdict"` // an election.Verdict
+	Verdict  string      `json:"verdict"` // a stable code, such as "chosen", "behind" or "priority"
 }
