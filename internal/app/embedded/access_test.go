@@ -52,7 +52,10 @@ func TestRevokedCertificates(t *testing.T) {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.DCS.Embedded.Members["a"]+"/members", nil)
 		require.NoError(t, err)
 		response, err := (&http.Transport{TLSClientConfig: n.TLS(), DisableKeepAlives: true}).RoundTrip(request)
-		require.NoError(t, err)
+		if err != nil { // A revocation closes the connections that were opened just before it.
+			t.Log(err)
+			return 0
+		}
 		require.NoError(t, response.Body.Close())
 		return response.StatusCode
 	}
