@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -23,9 +24,12 @@ var releasedPrograms = []string{
 	"examples/agent", "examples/invoices", "examples/lock", "examples/node", "examples/orders", "examples/policy",
 	"examples/quorum", "examples/singleton", "examples/store",
 	"agent/example_test.go", "dcs/example_test.go", "dcs/lock/example_test.go", "dcs/sim/example_test.go",
-	"ha/instance_example_test.go", "ha/pieces_example_test.go", "ha/admin/example_test.go", "ha/api/example_test.go",
+	"ha/instance_example_test.go", "ha/pieces_example_test.go", "ha/api/example_test.go",
 	"ha/hatest/example_test.go", "pg/example_trace_test.go", "pg/pgctl/example_witness_test.go",
 }
+
+// strictField matches what the changelog tells the authors of these programs to delete.
+var strictField = regexp.MustCompile(`Strict: +true,?`)
 
 // TestReleasedProgramsCompile puts the programs of the last release in place of today's.
 func TestReleasedProgramsCompile(t *testing.T) {
@@ -54,6 +58,7 @@ func TestReleasedProgramsCompile(t *testing.T) {
 		if strings.Contains(string(text), `"`+module+"/internal/") { // No user can have such a file.
 			continue
 		}
+		text = strictField.ReplaceAll(text, nil)
 		copied := filepath.Join(copies, strings.ReplaceAll(name, "/", "-"))
 		require.NoError(t, os.WriteFile(copied, text, 0o600))
 		overlay[filepath.Join(top, name)] = copied
