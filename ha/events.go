@@ -97,7 +97,7 @@ type GateInfo struct {
 // RejoinInfo describes how the node rejoins the cluster as a replica.
 type RejoinInfo struct {
 	Term   uint64
-	Action string // follow, rewind, clone, or beside (clone and keep the old data)
+	Action string // "follow", "rewind", "clone", or "beside" for a clone that retains the old data
 	From   string
 	Floor  pg.Position
 	Err    error

@@ -10,7 +10,7 @@ import (
 // [Unsupported], implement the remaining methods, and test it with package pg/pgtest.
 //
 // Every method returns when its context is done. An interrupted operation may have been partly
-// carried out and is safe to retry. Unless its comment says otherwise, a method is not called while
+// carried out and is safe to retry. Unless documented otherwise, a method is not called while
 // another one is running. Stop may always be called and takes precedence: the other method returns
 // an error, and no server process remains once Stop returns nil.
 //

@@ -38,7 +38,7 @@
 // # Space
 //
 // An etcd that is never compacted rejects writes once its database is full. Store implements
-// storeinfo.HealthReporter and warns about this.
+// a health check that warns about this.
 //
 // # Multiple members
 //

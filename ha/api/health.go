@@ -9,8 +9,7 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// HealthReporter provides the state of a node. NodeHealth adapts an *ha.Node to it; other agents
-// implement it directly.
+// HealthReporter provides the state of a node. [NodeHealth] returns one.
 type HealthReporter interface {
 	// Health returns the current state. It is called concurrently, once per health check, and must
 	// not wait for the store or for PostgreSQL.

@@ -184,7 +184,10 @@ const tornRecordSize = 400_000
 // Tear implements pgmodel.Faults.
 func (s *realServers) Tear(row, from, to string) error {
 	before := s.nodes[to].status().Received
-	err := errors.Join(s.CutAfter(from, to, tornRecordSize/2), s.Connect(row, from, pgmodel.SessionOptions{}))
+	if err := s.CutAfter(from, to, tornRecordSize/2); err != nil {
+		return err
+	}
+	err := s.Connect(row, from, pgmodel.SessionOptions{})
 	if err != nil {
 		return err
 	}
@@ -238,7 +241,13 @@ func (s *realServers) crashWhileHeld(n *node, fail bool) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(syscall.Mkfifo(pipe, 0o600), chownLike(pipe, data), s.SignalPromotion(n.host.Name)); err != nil {
+	if err := syscall.Mkfifo(pipe, 0o600); err != nil {
+		return err
+	}
+	if err := chownLike(pipe, data); err != nil {
+		return err
+	}
+	if err := s.SignalPromotion(n.host.Name); err != nil {
 		return err
 	}
 	signal := filepath.Join(n.host.DataDir, "standby.signal")

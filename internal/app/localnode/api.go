@@ -33,7 +33,7 @@ func OpenAPI(ctx context.Context, cfg *config.Config, host string, logger *slog.
 		return nil, nil //nolint:nilnil // the API is disabled
 	}
 	listen, advertise := APIAddresses(cfg, host)
-	// This tells the problems of the credentials from those of the address.
+	// The credentials are checked first, so that their errors are not attributed to api.listen.
 	credentials, err := OpenCredentials(cfg, advertise, slog.New(slog.DiscardHandler))
 	if err != nil {
 		return nil, err

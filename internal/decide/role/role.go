@@ -292,7 +292,7 @@ func (v View) mayRelyOnRecords() bool {
 	case v.isDuplicateNode():
 		return false
 	}
-	// The records say nothing about the data of another cluster.
+	// Another cluster's records cannot be used to judge this node's data.
 	return v.SystemID != "" && v.SystemID == v.ClusterSystemID
 }
 

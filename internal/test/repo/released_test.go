@@ -28,7 +28,7 @@ var releasedPrograms = []string{
 	"ha/hatest/example_test.go", "pg/example_trace_test.go", "pg/pgctl/example_witness_test.go",
 }
 
-// strictField matches what the changelog tells the authors of these programs to delete.
+// strictField matches the field that these programs must delete, according to the changelog.
 var strictField = regexp.MustCompile(`Strict: +true,?`)
 
 // TestReleasedProgramsCompile puts the programs of the last release in place of today's.
