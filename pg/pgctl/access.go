@@ -12,17 +12,17 @@ import (
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // replicationRole maintains the role with which the servers of the cluster connect to each other.
 type replicationRole struct {
 	*base
-	settings    *settingsRecord
-	server      *server
-	sessions    *sessions
-	credentials *credentials
-	peers       *peers
-	verified    verifiedPassword // protected by the operation lock
+	settings *settingsRecord
+	server   *server
+	sessions *sessions
+	peers    *peer.Client
+	verified verifiedPassword // protected by the operation lock
 }
 
 func (r *replicationRole) keepAccess(ctx context.Context) error {
@@ -110,7 +110,7 @@ func (r *replicationRole) repairRole(ctx context.Context, s *client.Session, pro
 	}
 	row, err := s.Row(ctx, "SELECT coalesce(rolpassword, '') FROM pg_authid WHERE rolname ="+client.QuoteLiteral(r.cfg.ReplicationUser))
 	if err == nil {
-		r.verified = verifiedPassword{row[0], r.credentials.replicationPassword()}
+		r.verified = verifiedPassword{row[0], r.peers.Passwords.Configured()}
 	}
 	return err
 }
@@ -145,7 +145,7 @@ type roleProblem struct {
 func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) ([]roleProblem, error) {
 	role := pgquote.Identifier(r.cfg.ReplicationUser)
 	name := client.QuoteLiteral(r.cfg.ReplicationUser)
-	password := r.credentials.replicationPassword()
+	password := r.peers.Passwords.Configured()
 	rows, err := s.Rows(ctx, roleQuery+name)
 	if err != nil {
 		return nil, err
@@ -176,7 +176,7 @@ func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) (
 			planned: r.verified.verifier == row[6] && row[6] != "", // the role has the previously configured password
 		})
 	}
-	missing, err := missingFunctions(ctx, s, name)
+	missing, err := peer.MissingFunctions(ctx, s, name)
 	if err != nil {
 		return nil, err
 	}
@@ -196,29 +196,14 @@ func (r *replicationRole) roleProblems(ctx context.Context, s *client.Session) (
 	return problems, nil
 }
 
-// missingFunctions returns the rewindFunctions that a role is not allowed to execute. The role must
-// be a quoted literal.
-func missingFunctions(ctx context.Context, s *client.Session, role string) ([]string, error) {
-	var list []string
-	for _, function := range rewindFunctions {
-		list = append(list, client.QuoteLiteral(function))
-	}
-	rows, err := s.Rows(ctx, "SELECT f FROM unnest(ARRAY["+strings.Join(list, ",")+"]) f WHERE NOT has_function_privilege("+role+", 'pg_catalog.' || f, 'EXECUTE')")
-	var missing []string
-	for _, row := range rows {
-		missing = append(missing, row[0])
-	}
-	return missing, err
-}
-
 // changePassword switches to a new replication password; "" means no change. A primary sets the new
 // password on the role. A standby immediately checks which password its upstream accepts, because
 // it may have to reconnect at any time.
 func (r *replicationRole) changePassword(ctx context.Context, password string) error {
-	if password == "" || password == r.credentials.replicationPassword() {
+	if password == "" || password == r.peers.Passwords.Configured() {
 		return nil
 	}
-	if err := r.credentials.setPassword(password); err != nil {
+	if err := r.peers.Passwords.Set(password); err != nil {
 		return err
 	}
 	r.log.Info("replication password changed in the configuration")
@@ -227,7 +212,7 @@ func (r *replicationRole) changePassword(ctx context.Context, password string) e
 	}
 	var err error
 	if up := r.settings.current().Upstream; !up.IsZero() {
-		err = r.peers.tryAccess(ctx, up, "true", func(context.Context, *client.Session) error { return nil })
+		err = r.peers.Query(ctx, up, peer.Physical, func(context.Context, *client.Session) error { return nil })
 	} else {
 		err = r.sessions.with(ctx, &r.sessions.maintenance, func(s *client.Session) error {
 			row, err := s.Row(ctx, "SELECT pg_is_in_recovery()")
@@ -289,25 +274,15 @@ func (r *replicationRole) roleStatements() []string {
 	statements := []string{
 		"SET password_encryption = 'scram-sha-256'",
 		createMissing(r.cfg.ReplicationUser),
-		"ALTER ROLE " + role + " LOGIN REPLICATION PASSWORD" + client.PasswordLiteral(r.credentials.replicationPassword()),
+		"ALTER ROLE " + role + " LOGIN REPLICATION PASSWORD" + client.PasswordLiteral(r.peers.Passwords.Configured()),
 	}
-	for _, function := range rewindFunctions {
+	for _, function := range peer.RewindFunctions {
 		statements = append(statements, grantFunction(function, role))
 	}
 	if r.cfg.MonitorUser != "" {
 		statements = append(statements, MonitoringRole(r.cfg.MonitorUser)...)
 	}
 	return statements
-}
-
-// rewindFunctions are the functions that pg_rewind calls on its source, as listed in its
-// documentation, and those that Identify calls.
-var rewindFunctions = []string{
-	"pg_ls_dir(text, boolean, boolean)",
-	"pg_stat_file(text, boolean)",
-	"pg_read_binary_file(text)",
-	"pg_read_binary_file(text, bigint, bigint, boolean)", //nolint:dupword // offset and length
-	"pg_control_checkpoint()",
 }
 
 // createMissing returns a statement that creates a role unless it already exists. A plain CREATE

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // archiveQueue monitors the files that a primary has not archived yet.
@@ -25,10 +26,9 @@ type archiveQueue struct {
 	*base
 	archiver *archiver
 	sessions *sessions
-	work     backgroundTask // runs check
+	work     task.Task // runs check
 
 	// The following fields are protected by mu.
-	busy    bool
 	checked time.Time // when the last check ended
 	failure string    // the failure that the last check could not resolve, or ""
 }
@@ -50,29 +50,25 @@ func (q *archiveQueue) observe(timeline pg.Timeline) string {
 	since := q.listings.WaitingSince(q.cfg.DataDir)
 	waiting := !since.IsZero() && now.Sub(since) >= archiveCheckInterval
 	q.mu.Lock()
+	defer q.mu.Unlock()
 	if !waiting {
 		q.failure = ""
 	}
-	failure := q.failure
-	due := waiting && !q.busy && now.Sub(q.checked) >= archiveCheckInterval
-	q.busy = q.busy || due
-	q.mu.Unlock()
-	if due {
-		q.work.Start(q.lifetime, func(ctx context.Context) {
+	if waiting && now.Sub(q.checked) >= archiveCheckInterval {
+		q.work.StartIfIdle(q.lifetime, func(ctx context.Context) {
 			failure, err := q.check(ctx, timeline)
 			if err != nil {
 				q.log.Debug("could not resolve a failure of the archive command", "error", err.Error())
 			}
 			q.mu.Lock()
 			defer q.mu.Unlock()
-			q.busy = false
 			q.checked = q.clock.Now()
 			q.failure = failure
 		})
 	}
 	switch {
-	case failure != "" && now.Sub(since) >= archiveFailureThreshold:
-		return failure
+	case q.failure != "" && now.Sub(since) >= archiveFailureThreshold:
+		return q.failure
 	case waiting && now.Sub(since) >= archiveDelayThreshold: // a command that hangs or cannot run has no recorded failures
 		return "WAL has been waiting for the archive command for more than " + archiveDelayThreshold.String()
 	}

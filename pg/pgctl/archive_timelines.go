@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // timelineKeeper ensures that PostgreSQL's default recovery finds the primary's timeline in the
@@ -21,7 +22,7 @@ import (
 type timelineKeeper struct {
 	*base
 	archiver *archiver
-	work     backgroundTask // runs keep; ends with the server
+	work     task.Task // runs keep; ends with the server
 
 	// The following fields are protected by mu.
 	started timelineTask

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // bootstrapper creates a cluster's initial data with initdb, from a backup, or from an existing
@@ -27,7 +28,7 @@ type bootstrapper struct {
 	server   *server
 	sessions *sessions
 	launcher *launcher
-	peers    *peers
+	peers    *peer.Client
 	role     *replicationRole
 	data     *data
 	swap     *swap.Directory

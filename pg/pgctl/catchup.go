@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // walFetcher fills the gap between the local WAL and the oldest WAL of an upstream from the archive.
@@ -30,7 +31,7 @@ import (
 type walFetcher struct {
 	*base
 	server *server
-	peers  *peers
+	peers  *peer.Client
 	fencer *fencer
 	copies *copyTracker
 }
@@ -104,7 +105,7 @@ type walGap struct {
 	up   pg.Upstream
 	from pg.Position // the end of the local WAL
 
-	upstream *remoteWAL
+	upstream *peer.WAL
 	lineage  pg.Lineage // of the upstream
 	missing  []pg.LSN   // the starts of the remaining segments that the upstream lacks
 
@@ -125,8 +126,8 @@ func (g *walGap) open(ctx context.Context) (err error) {
 	}
 	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.timeouts.Source, "timeline history query on "+g.up.Address())
 	defer cancel()
-	g.lineage.Timeline = g.upstream.remote.Lineage.Timeline
-	if g.lineage.History, err = fetchHistory(ctx, g.upstream.session, g.up.Address(), g.lineage.Timeline); err != nil {
+	g.lineage.Timeline = g.upstream.Remote.Lineage.Timeline
+	if g.lineage.History, err = peer.FetchHistory(ctx, g.upstream.Session, g.up.Address(), g.lineage.Timeline); err != nil {
 		return err
 	}
 	if !g.lineage.Contains(g.from) {
@@ -144,7 +145,7 @@ func (g *walGap) abandoned(at pg.Position) error {
 
 func (g *walGap) close() {
 	if g.upstream != nil {
-		g.upstream.session.Close()
+		g.upstream.Session.Close()
 	}
 	if err := g.removeScratch(); err != nil {
 		g.log.Warn("could not remove WAL that was fetched from the archive", "error", err.Error())
@@ -154,25 +155,25 @@ func (g *walGap) close() {
 // findMissing lists the segments from a position onward that the upstream lacks. It opens a new
 // connection, because hours may have passed since the last call.
 func (g *walGap) findMissing(ctx context.Context, from pg.LSN) error {
-	return g.peers.retryTimeouts(ctx, func() error { return g.listMissing(ctx, from) })
+	return g.peers.RetryTimeouts(ctx, func() error { return g.listMissing(ctx, from) })
 }
 
 func (g *walGap) listMissing(ctx context.Context, from pg.LSN) error {
-	w, err := g.peers.openWAL(ctx, g.up)
+	w, err := g.peers.OpenWAL(ctx, g.up)
 	if err != nil {
 		return err
 	}
 	before := g.upstream
 	g.upstream = w
 	if before != nil {
-		before.session.Close()
-		if w.remote.SystemID != before.remote.SystemID || w.remote.Lineage.Timeline != before.remote.Lineage.Timeline {
+		before.Session.Close()
+		if w.Remote.SystemID != before.Remote.SystemID || w.Remote.Lineage.Timeline != before.Remote.Lineage.Timeline {
 			return fmt.Errorf("the server at %s was promoted or replaced while WAL was being fetched", g.up.Address())
 		}
 	}
 	ctx, cancel := timectx.With(ctx, g.clock, g.cfg.timeouts.Source, "check for required WAL")
 	defer cancel()
-	g.missing, err = diagnose.MissingSegments(ctx, w.session, w.geometry, map[string]bool{}, from, w.remote.Flushed)
+	g.missing, err = diagnose.MissingSegments(ctx, w.Session, w.Geometry, map[string]bool{}, from, w.Remote.Flushed)
 	return err
 }
 
@@ -192,7 +193,7 @@ func (g *walGap) fetchAfterLocalWAL(ctx context.Context) error {
 		}
 	}
 	start := g.local[len(g.local)-1].Start
-	segmentStart := start - start%pg.LSN(g.upstream.geometry.Segment)
+	segmentStart := start - start%pg.LSN(g.upstream.Geometry.Segment)
 	return g.fetch(ctx, segmentStart, func(r wal.Record) bool { return r.End > g.from.LSN })
 }
 
@@ -210,7 +211,7 @@ func (g *walGap) fetch(ctx context.Context, start pg.LSN, required func(wal.Reco
 		defer g.copies.begin(pg.Copying{How: copyArchive, From: g.up.Address(), Since: g.clock.Now()})()
 	}
 	reader := &wal.Reader{
-		Geometry: g.upstream.geometry,
+		Geometry: g.upstream.Geometry,
 		Load:     func(segment pg.LSN) ([]byte, error) { return g.load(ctx, segment) },
 	}
 	var passed, joined bool
@@ -240,8 +241,8 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 			return nil, err
 		}
 	}
-	size := pg.LSN(g.upstream.geometry.Segment)
-	end := min(start+size, g.upstream.remote.Flushed)
+	size := pg.LSN(g.upstream.Geometry.Segment)
+	end := min(start+size, g.upstream.Remote.Flushed)
 	if end <= start {
 		return nil, nil
 	}
@@ -252,7 +253,7 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 	// segment continues with abandoned WAL after the switch point.
 	timeline := g.lineage.Owner(end)
 	file := fetchedFile{
-		name:     g.upstream.geometry.FileName(timeline, start),
+		name:     g.upstream.Geometry.FileName(timeline, start),
 		archived: len(g.missing) > 0 && g.missing[0] == start,
 	}
 	if file.archived {
@@ -282,14 +283,14 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 
 // stream reads the flushed part of a segment from the upstream, and pads it as a WAL receiver would.
 func (g *walGap) stream(ctx context.Context, timeline pg.Timeline, start, end pg.LSN) ([]byte, error) {
-	progress := g.upstream.session.Streamed.Load
+	progress := g.upstream.Session.Streamed.Load
 	ctx, cancel := timectx.WhileAdvancing(ctx, g.clock, g.cfg.timeouts.Source, "WAL transfer from "+g.up.Address(), progress)
 	defer cancel()
-	flushed, err := g.upstream.session.StreamWAL(ctx, timeline, start, end)
+	flushed, err := g.upstream.Session.StreamWAL(ctx, timeline, start, end)
 	if err != nil {
 		return nil, fmt.Errorf("could not read WAL at %s from %s: %w", start, g.up.Address(), err)
 	}
-	data := make([]byte, g.upstream.geometry.Segment)
+	data := make([]byte, g.upstream.Geometry.Segment)
 	copy(data, flushed)
 	return data, nil
 }
@@ -310,7 +311,7 @@ func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
 			data, err = g.readArchive(ctx, name, "pg_wal")
 		}
 	}
-	if size := g.upstream.geometry.Segment; err == nil && uint64(len(data)) != size {
+	if size := g.upstream.Geometry.Segment; err == nil && uint64(len(data)) != size {
 		return nil, g.archiveFault(fmt.Errorf("archived file %s has %d bytes instead of %d", name, len(data), size), foreignWALRemedy)
 	}
 	return data, err
@@ -319,7 +320,7 @@ func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
 // checkSpace returns an error unless the remaining segments fit, with some room for their replay.
 func (g *walGap) checkSpace() error {
 	const spareSegments = 4
-	needed := (uint64(len(g.missing)) + spareSegments) * g.upstream.geometry.Segment
+	needed := (uint64(len(g.missing)) + spareSegments) * g.upstream.Geometry.Segment
 	free, _, err := durable.Space(g.dataPath("pg_wal"))
 	if err != nil || free >= needed {
 		return err
@@ -336,7 +337,7 @@ func (g *walGap) install(ctx context.Context) error {
 	if len(g.fetched) == 0 {
 		return nil
 	}
-	if err := g.peers.copyHistories(ctx, g.upstream.session, g.lineage.Timeline, g.dataPath("pg_wal")); err != nil {
+	if err := g.peers.CopyHistories(ctx, g.upstream.Session, g.lineage.Timeline, g.dataPath("pg_wal")); err != nil {
 		return err
 	}
 	archived := 0

@@ -18,6 +18,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // copier replaces the data with a copy from another server.
@@ -26,7 +27,7 @@ type copier struct {
 	config     *configuration
 	server     *server
 	launcher   *launcher
-	peers      *peers
+	peers      *peer.Client
 	data       *data
 	swap       *swap.Directory
 	attempts   *attemptLimit
@@ -117,7 +118,7 @@ func (p copyPlan) dir() string { return p.sites[0].NewDir() }
 // location or would replace data that must be kept. With a CloneCommand, the locations of
 // tablespaces are unknown.
 func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error) {
-	remote, err := c.peers.identify(ctx, source)
+	remote, err := c.peers.Identify(ctx, source)
 	if err != nil {
 		return copyPlan{}, err
 	}
@@ -143,7 +144,7 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 
 // sitesFor returns the directories that a copy of source replaces, including the tablespaces.
 func (c *copier) sitesFor(ctx context.Context, source pg.Upstream) ([]swap.Site, error) {
-	s, _, err := c.peers.openReplication(ctx, source)
+	s, _, err := c.peers.OpenReplication(ctx, source)
 	if err != nil {
 		return nil, err
 	}
@@ -245,7 +246,7 @@ func (c *copier) checkSpace(ctx context.Context, plan copyPlan) error {
 	if len(c.cfg.CloneCommand) > 0 {
 		return nil
 	}
-	s, _, err := c.peers.openReplication(ctx, plan.source)
+	s, _, err := c.peers.OpenReplication(ctx, plan.source)
 	if err != nil {
 		return err
 	}
@@ -275,7 +276,7 @@ func (c *copier) copyBase(ctx context.Context, plan copyPlan) error {
 	if len(argv) == 0 {
 		defer c.reserveWAL(ctx, source)()
 		argv = []string{
-			filepath.Join(c.cfg.BinDir, "pg_basebackup"), "-D", dir, "-d", c.peers.sourceConninfo(source, ""),
+			filepath.Join(c.cfg.BinDir, "pg_basebackup"), "-D", dir, "-d", c.peers.Conninfo(source),
 			"-X", "stream", "-c", "fast", "-w", "--progress", "--label", datadir.CopyLabel, datadir.CopyStatusInterval,
 		}
 		escape := strings.NewReplacer("=", `\=`).Replace
@@ -306,9 +307,8 @@ func (c *copier) runCloneTool(ctx context.Context, argv []string, dir string) er
 // creates its slot only after its checkpoint, so another checkpoint can remove the backup's first
 // segment. The clone usually succeeds without the reservation, so a failure is only logged.
 func (c *copier) reserveWAL(ctx context.Context, source pg.Upstream) (release func()) {
-	conn, err := c.peers.dialServer(ctx, source, "database")
+	s, err := c.peers.Dial(ctx, source, peer.Mixed, "")
 	if err == nil {
-		s := &client.Session{Conn: conn}
 		ctx, cancel := c.withStatementTimeout(ctx, "WAL reservation on "+source.Address())
 		defer cancel()
 		var created [][]string
@@ -333,7 +333,7 @@ WHERE NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = %s AND rest
 // expandCommand expands the placeholders of Config.CloneCommand in a command.
 func (c *copier) expandCommand(command []string, source pg.Upstream, dir string) []string {
 	fill := strings.NewReplacer("{dir}", dir, "{host}", source.Host, "{port}", strconv.Itoa(source.Port),
-		"{user}", c.cfg.ReplicationUser, "{passfile}", c.cfg.passfile(), "{conninfo}", c.peers.sourceConninfo(source, ""))
+		"{user}", c.cfg.ReplicationUser, "{passfile}", c.cfg.passfile(), "{conninfo}", c.peers.Conninfo(source))
 	argv := make([]string, len(command))
 	for i, argument := range command {
 		argv[i] = fill.Replace(argument)
@@ -361,13 +361,13 @@ func (c *copier) checkCopy(plan copyPlan) error {
 // on an older timeline that later follows this server requests every history file between its own
 // timeline and the newest.
 func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
-	return c.peers.retryTimeouts(ctx, func() error {
-		s, newest, err := c.peers.openReplication(ctx, plan.source)
+	return c.peers.RetryTimeouts(ctx, func() error {
+		s, newest, err := c.peers.OpenReplication(ctx, plan.source)
 		if err != nil {
 			return fmt.Errorf("could not fetch timeline history files: %w", err)
 		}
 		defer s.Close()
-		return c.peers.copyHistories(ctx, s, newest.Lineage.Timeline, filepath.Join(plan.dir(), "pg_wal"))
+		return c.peers.CopyHistories(ctx, s, newest.Lineage.Timeline, filepath.Join(plan.dir(), "pg_wal"))
 	})
 }
 
@@ -428,7 +428,7 @@ func (c *copier) configureCopy() error {
 
 // minRecovery returns the minimum recovery point: the source's WAL position after the copy.
 func (c *copier) minRecovery(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	remote, err := c.peers.identifyPatiently(ctx, source)
+	remote, err := c.peers.IdentifyPatiently(ctx, source)
 	if err != nil {
 		return pg.Position{}, fmt.Errorf("could not read minimum recovery point: %w", err)
 	}

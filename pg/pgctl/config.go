@@ -1,7 +1,6 @@
 package pgctl
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // Config specifies where the server's files are and how the server is run. A field with the zero
@@ -371,10 +371,7 @@ func (cfg *Config) checkNames() error {
 	if cfg.WitnessUser != "" && (!isSeparateRole || !usesCertificates) {
 		return fmt.Errorf("invalid WitnessUser %q: it must be a separate role, and requires Config.RequireSSL and Config.SSLCert", cfg.WitnessUser)
 	}
-	if cfg.ReplicationPassword == "" && !cfg.hasWitnessCertificate() {
-		return errPassword
-	}
-	if err := checkPassword(cfg.ReplicationPassword); err != nil {
+	if err := cfg.checkReplicationPassword(cfg.ReplicationPassword); err != nil {
 		return err
 	}
 	if cfg.Database == "template0" || cfg.Database == "template1" {
@@ -405,14 +402,9 @@ func (cfg *Config) checkLines() error {
 	return nil
 }
 
-// hasWitnessCertificate reports whether the node logs in as Config.WitnessUser. It reads the file
-// each time, so that a new certificate needs no restart.
-func (cfg *Config) hasWitnessCertificate() bool {
-	if cfg.WitnessUser == "" {
-		return false
-	}
-	pair, err := tls.LoadX509KeyPair(cfg.SSLCert, cfg.SSLKey)
-	return err == nil && pair.Leaf != nil && pair.Leaf.Subject.CommonName == cfg.WitnessUser
+// lockState prevents other controllers from using the state directory.
+func (cfg *Config) lockState() (*os.File, error) {
+	return process.Lock(filepath.Join(cfg.StateDir, "lock"), cfg.runner())
 }
 
 // runner returns the configuration of the process runner.
@@ -461,6 +453,26 @@ func (cfg *Config) files(archiveCommand string) conf.Config {
 		Logger:           cfg.Logger,
 		ExtraSocketDirs:  cfg.ExtraSocketDirs,
 		Defaults:         cfg.Defaults,
+	}
+}
+
+// peers returns the configuration of the connections to other servers.
+func (cfg *Config) peers() peer.Config {
+	return peer.Config{
+		User:             cfg.ReplicationUser,
+		Database:         cfg.Database,
+		TLS:              cfg.tls(),
+		Passfile:         cfg.passfile(),
+		WALDir:           filepath.Join(cfg.DataDir, "pg_wal"),
+		Owner:            cfg.account,
+		BinDir:           cfg.BinDir,
+		Version:          cfg.version,
+		ConnectTimeout:   cfg.timeouts.Connect,
+		StatementTimeout: cfg.timeouts.Statement,
+		SourceTimeout:    cfg.timeouts.Source,
+		Poll:             cfg.timeouts.Poll,
+		Clock:            cfg.Clock,
+		Logger:           cfg.Logger,
 	}
 }
 
@@ -543,3 +555,20 @@ func (cfg *Config) checkVersion(dir string) error {
 // password out of command lines and out of primary_conninfo, which every member of
 // pg_read_all_settings can read. libpq rereads the file for each connection.
 func (cfg *Config) passfile() string { return filepath.Join(cfg.StateDir, "passfile") }
+
+var errPassword = errors.New("invalid Config.ReplicationPassword: must be a single nonempty line, and the same on all nodes")
+
+func checkPassword(password string) error {
+	if strings.ContainsAny(password, "\n\r\x00") {
+		return errPassword
+	}
+	return nil
+}
+
+// checkReplicationPassword is like checkPassword, but accepts "" only if the node logs in as WitnessUser.
+func (cfg *Config) checkReplicationPassword(password string) error {
+	if password == "" && !peer.HasCertificateOf(cfg.tls(), cfg.WitnessUser) {
+		return errPassword
+	}
+	return checkPassword(password)
+}

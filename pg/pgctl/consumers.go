@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/slots"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // consumerKeeper implements pg.Controller.KeepConsumers.
@@ -25,12 +26,11 @@ type consumerKeeper struct {
 	server   *server
 	sessions *sessions
 	slots    *slots.Manager
-	work     backgroundTask // runs confirm
+	work     task.Task // runs confirm
 
 	// The fields below are protected by mu.
-	confirmed  func(pg.SyncView) pg.LSN
-	confirming bool  // the task is running
-	trouble    error // why the task cannot confirm positions
+	confirmed func(pg.SyncView) pg.LSN
+	trouble   error // why the task cannot confirm positions
 }
 
 // KeepConsumers implements pg.Controller.
@@ -149,28 +149,20 @@ func (k *consumerKeeper) checkSynchronization(ctx context.Context) error {
 // task's current problem.
 func (k *consumerKeeper) startConfirming(confirmed func(pg.SyncView) pg.LSN) error {
 	k.mu.Lock()
-	running := k.confirming
 	trouble := k.trouble
 	k.confirmed = confirmed
-	k.confirming = true
 	k.mu.Unlock()
-	if running {
-		return trouble
-	}
 	server := k.server.running()
-	k.work.Start(k.lifetime, func(ctx context.Context) {
+	k.work.StartIfIdle(k.lifetime, func(ctx context.Context) {
 		const retryInterval = 200 * time.Millisecond
 		for k.server.running() == server && ctx.Err() == nil {
 			err := k.confirm(ctx)
 			k.setTrouble(fmt.Errorf("consumers of failover slots are waiting, because slot %s could not be advanced: %w", pg.QuorumSlot, err))
 			_ = timectx.Sleep(ctx, k.clock, retryInterval) // the loop checks ctx
 		}
-		k.mu.Lock()
-		defer k.mu.Unlock()
-		k.confirming = false
-		k.trouble = nil
+		k.setTrouble(nil)
 	})
-	return nil
+	return trouble
 }
 
 func (k *consumerKeeper) setTrouble(err error) {

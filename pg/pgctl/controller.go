@@ -13,6 +13,8 @@ import (
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 var _ pg.Controller = (*Controller)(nil)
@@ -39,8 +41,7 @@ type Controller struct {
 	data         *data
 	swap         *swap.Directory
 	config       *configuration
-	credentials  *credentials
-	peers        *peers
+	peers        *peer.Client
 	role         *replicationRole
 	slots        *slotKeeper
 	consumers    *consumerKeeper
@@ -114,15 +115,13 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		data:     c.data,
 		swap:     c.swap,
 	}
-	c.credentials = &credentials{base: b}
-	c.peers = &peers{base: b, credentials: c.credentials}
+	c.peers = peer.New(cfg.peers())
 	c.role = &replicationRole{
-		base:        b,
-		settings:    c.settings,
-		server:      c.server,
-		sessions:    c.sessions,
-		credentials: c.credentials,
-		peers:       c.peers,
+		base:     b,
+		settings: c.settings,
+		server:   c.server,
+		sessions: c.sessions,
+		peers:    c.peers,
 	}
 	c.slots = newSlotKeeper(b, c.archiver, c.timelines, c.server, c.sessions)
 	c.consumers = &consumerKeeper{
@@ -246,7 +245,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		tested:   map[string]int{},
 		unopened: map[string]string{},
 	}
-	c.server.background = []*backgroundTask{
+	c.server.background = []*task.Task{
 		&c.promoter.checkpoints,
 		&c.slots.logical.work,
 		&c.consumers.work,
@@ -274,14 +273,14 @@ func New(config Config) (*Controller, error) {
 	if err := cfg.account.MakeDir(cfg.SocketDir, 0o755); err != nil {
 		return nil, err
 	}
-	lock, err := process.Lock(filepath.Join(cfg.StateDir, "lock"), cfg.runner())
+	lock, err := cfg.lockState()
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s: %w", cfg.StateDir, err)
 	}
 	c := assemble(cfg, lock)
 	c.server.runner = process.New(cfg.runner())
 	if c.settings.wanted, err = c.settings.load(); err == nil {
-		passwordErr := c.credentials.setPassword(cfg.ReplicationPassword)
+		passwordErr := c.peers.Passwords.Set(cfg.ReplicationPassword)
 		parametersErr := c.config.tryParameters(cfg.Parameters) // does not need the password
 		err = errors.Join(passwordErr, parametersErr)
 	}
@@ -365,9 +364,8 @@ func (i inspector) CheckUpstream(ctx context.Context, up pg.Upstream) error {
 		return err
 	}
 	defer c.end()
-	c.credentials.passwords.wanted = c.cfg.ReplicationPassword
-	c.credentials.passwords.used = c.cfg.ReplicationPassword
-	if err := c.peers.tryRoles(ctx, up, true); err != nil {
+	c.peers.Passwords.SetForCheck(c.cfg.ReplicationPassword)
+	if err := c.peers.TryRoles(ctx, up, true); err != nil {
 		return err
 	}
 	if _, err := datadir.Major(c.cfg.DataDir); err != nil {
@@ -419,7 +417,7 @@ func (c *Controller) Close() error {
 	c.sessions.monitor.close()
 	c.sessions.maintenance.close()
 	c.sessions.probes.put(nil)
-	c.peers.remote.Close()
+	c.peers.Close()
 	c.promoter.checkpoints.End()
 	c.launcher.zeroFill.End()
 	c.slots.logical.work.End()

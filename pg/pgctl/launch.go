@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // launcher starts the server and waits until it accepts the controller's connection.
@@ -34,7 +35,7 @@ type launcher struct {
 	swap      *swap.Directory
 	conflicts *conflicts
 	gate      *gate
-	zeroFill  backgroundTask // see scheduleZeroFill
+	zeroFill  task.Task // see scheduleZeroFill
 	// last is the server that was last started or fenced, which may have exited. It is protected by
 	// the operation lock.
 	last *postmaster

@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // Init implements pg.Controller. An interrupted initdb is restarted from scratch. Like Adopt and
@@ -255,8 +256,8 @@ func (c *Controller) Follow(ctx context.Context, up pg.Upstream) error {
 // a timeline with a position on the next timeline.
 func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, error) {
 	var remote pg.Remote
-	err := c.peers.withFallback(ctx, up, func(p *peers) (err error) {
-		remote, err = p.identify(ctx, up)
+	err := c.peers.WithFallback(ctx, up, func(p *peer.Client) (err error) {
+		remote, err = p.Identify(ctx, up)
 		return err
 	})
 	if err != nil {
@@ -268,7 +269,7 @@ func (c *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 // CheckStream implements pg.Controller. It uses one connection to the other server to check for
 // the WAL, the history files and the slot that the standby will request.
 func (c *Controller) CheckStream(ctx context.Context, up pg.Upstream, own pg.Position) error {
-	if err := c.peers.withFallback(ctx, up, func(p *peers) error { return p.checkStream(ctx, up, own) }); err != nil {
+	if err := c.peers.WithFallback(ctx, up, func(p *peer.Client) error { return p.CheckStream(ctx, up, own) }); err != nil {
 		return fmt.Errorf("stream from %s: %w", up.Address(), err)
 	}
 	return nil
@@ -290,7 +291,7 @@ func (c *Controller) Fingerprint(_ context.Context, at pg.Position) (pg.Fingerpr
 // the replication role may not read files, the WAL is fetched with the replication protocol. If the
 // server refuses that too, the error wraps errors.ErrUnsupported.
 func (c *Controller) CompareWAL(ctx context.Context, up pg.Upstream, f pg.Fingerprint) error {
-	if err := c.peers.withFallback(ctx, up, func(p *peers) error { return p.compareWAL(ctx, up, f) }); err != nil {
+	if err := c.peers.WithFallback(ctx, up, func(p *peer.Client) error { return p.CompareWAL(ctx, up, f) }); err != nil {
 		return fmt.Errorf("could not find WAL position %s on %s: %w", f.Position.LSN, up.Address(), err)
 	}
 	return nil
@@ -310,12 +311,12 @@ func (c *Controller) KeepAccess(ctx context.Context) error {
 // TryAccess implements pg.Controller. It opens and closes a replication connection and, if rewind
 // is true, a regular connection like the one that pg_rewind uses.
 func (c *Controller) TryAccess(ctx context.Context, up pg.Upstream, rewind bool) error {
-	return c.peers.tryRoles(ctx, up, rewind)
+	return c.peers.TryRoles(ctx, up, rewind)
 }
 
 // Ping implements pg.Controller.
 func (c *Controller) Ping(ctx context.Context, up pg.Upstream) error {
-	return diagnose.Unresponsive(c.peers.tryRoles(ctx, up, false))
+	return diagnose.Unresponsive(c.peers.TryRoles(ctx, up, false))
 }
 
 // Fence implements pg.Controller.
@@ -629,4 +630,10 @@ func (c *Controller) ReleaseRejoin(ctx context.Context) error {
 	return c.opLock.run(ctx, "reset failed rewinds and clones", func(context.Context) error {
 		return c.attempts.attemptsFile().Remove()
 	})
+}
+
+// TestTransfer implements pg.Controller. It does not stream WAL, because the server would list
+// the connection as a standby. The output of SHOW ALL is large enough to fill even jumbo frames.
+func (c *Controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
+	return c.peers.TestTransfer(ctx, up)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // promoter promotes a fenced standby to primary on a given timeline.
@@ -30,7 +31,7 @@ type promoter struct {
 	launcher    *launcher
 	gate        *gate
 	fencer      *fencer
-	checkpoints backgroundTask // runs the checkpoint after a promotion
+	checkpoints task.Task // runs the checkpoint after a promotion
 }
 
 func (p *promoter) promote(ctx context.Context, lease pg.Warrant, next pg.Timeline, kept pg.Position) (pg.Promotion, error) {

@@ -90,7 +90,7 @@ func (c *Controller) requireProtectionOf(ctx context.Context, source pg.Upstream
 	if missing == nil {
 		return nil
 	}
-	protected, err := c.peers.protectsCommits(ctx, source)
+	protected, err := c.peers.ProtectsCommits(ctx, source)
 	if err != nil || !protected {
 		return err
 	}

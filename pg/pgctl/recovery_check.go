@@ -8,6 +8,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 	"github.com/pghad/pghad/pg/pgctl/internal/walserver"
 )
 
@@ -28,7 +29,7 @@ const standbyEndQuery = `SELECT pg_is_in_recovery(), pg_last_wal_receive_lsn() I
 
 // StandbyEnd implements pg.Controller.
 func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Position, error) {
-	session, remote, err := c.peers.openReplication(ctx, up)
+	session, remote, err := c.peers.OpenReplication(ctx, up)
 	if err != nil {
 		return pg.Position{}, err
 	}
@@ -41,7 +42,7 @@ func (c *Controller) StandbyEnd(ctx context.Context, up pg.Upstream) (pg.Positio
 	}
 	// Query the position again, because the first value was read at connection time, before it was
 	// known to be final.
-	if err := identifySystem(ctx, session, &remote); err != nil {
+	if err := peer.IdentifySystem(ctx, session, &remote); err != nil {
 		return pg.Position{}, err
 	}
 	return pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}, nil

@@ -9,7 +9,6 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -17,13 +16,14 @@ import (
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // rewinder rewinds the data to another server's timeline history.
 type rewinder struct {
 	*base
 	server   *server
-	peers    *peers
+	peers    *peer.Client
 	data     *data
 	swap     *swap.Directory
 	attempts *attemptLimit
@@ -206,7 +206,7 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 	ctx, cancel := timectx.With(ctx, r.clock, r.cfg.timeouts.Source, "wait for the source's first checkpoint on its timeline")
 	defer cancel()
 	for {
-		remote, err := r.peers.identify(ctx, source)
+		remote, err := r.peers.Identify(ctx, source)
 		if err != nil || remote.CheckpointTimeline == remote.Lineage.Timeline {
 			return remote, err
 		}
@@ -217,15 +217,10 @@ func (r *rewinder) awaitSource(ctx context.Context, source pg.Upstream) (pg.Remo
 	}
 }
 
-// runRewind runs pg_rewind and passes each line of output to the callback. The session settings
-// disable JIT, because the planner overestimates the cost of pg_rewind's file list query, and
-// compiling that query takes about twenty times as long as running it. pg_rewind sets a safe search
-// path itself, after the login; see dialPeer.
+// runRewind runs pg_rewind and passes each line of output to the callback.
 func (r *rewinder) runRewind(ctx context.Context, dir string, source pg.Upstream, line func(string), more ...string) error {
-	settings := withoutSearchPath(client.SettingsOf(r.cfg.version, false))
-	conninfo := r.peers.sourceConninfo(source, r.cfg.Database) + " options=" + pgquote.Conninfo(client.Options(settings))
 	args := append([]string{
-		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + conninfo,
+		filepath.Join(r.cfg.BinDir, "pg_rewind"), "-D", dir, "--source-server=" + r.peers.RewindConninfo(source),
 		"--no-ensure-shutdown", "--progress",
 	}, more...)
 	err := r.runWithSlot(ctx, process.Tool{Argv: args, Line: line})
@@ -251,7 +246,7 @@ func (r *rewinder) checkRewindable(ctx context.Context, source pg.Upstream, prev
 	if preview.common == (commonWAL{}) {
 		return nil // there is nothing to rewind
 	}
-	s, remote, err := r.peers.openReplication(ctx, source)
+	s, remote, err := r.peers.OpenReplication(ctx, source)
 	if err != nil {
 		return err
 	}

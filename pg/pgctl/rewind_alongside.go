@@ -134,7 +134,7 @@ func (f *walFetcher) completeRewind(ctx context.Context, source pg.Upstream, fro
 		return pg.Position{}, fmt.Errorf("the source changed from timeline %d to %d during the rewind", from.Timeline, gap.lineage.Timeline)
 	}
 	// The last record that is needed may start in any earlier segment.
-	start, err := gap.upstream.pageReader(ctx, gap.lineage).SegmentOfRecord(from.LSN - 1)
+	start, err := gap.upstream.PageReader(ctx, gap.lineage).SegmentOfRecord(from.LSN - 1)
 	if err != nil {
 		return pg.Position{}, err
 	}
@@ -157,7 +157,7 @@ func (f *walFetcher) awaitFlush(ctx context.Context, source pg.Upstream, to pg.L
 	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.timeouts.Source, "wait for the source to flush its WAL")
 	defer cancel()
 	for {
-		remote, err := f.peers.identifyPatiently(ctx, source)
+		remote, err := f.peers.IdentifyPatiently(ctx, source)
 		if err != nil || remote.Flushed >= to {
 			return err
 		}

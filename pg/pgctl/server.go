@@ -23,6 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // server tracks the processes of the PostgreSQL server on the data directory: the running
@@ -31,8 +32,8 @@ type server struct {
 	*base
 	settings   *settingsRecord
 	archiver   *archiver
-	runner     process.Runner    // starts and adopts the postmaster
-	background []*backgroundTask // tasks that use the server and are canceled before it stops
+	runner     process.Runner // starts and adopts the postmaster
+	background []*task.Task   // tasks that use the server and are canceled before it stops
 	// needsMessages is true if the next start must explain a failure; see diagnosticOptions.
 	needsMessages atomic.Bool
 

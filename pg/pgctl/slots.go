@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/slots"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // slotKeeper maintains the replication slots that the cluster requests.
@@ -126,7 +127,7 @@ func (k *slotKeeper) makeLogicalSlot(ctx context.Context, slot pg.Slot) error {
 // logicalSlots creates logical slots in the background. PostgreSQL must wait for all running
 // transactions to create one, and that must not block other operations on the primary.
 type logicalSlots struct {
-	work backgroundTask
+	work task.Task
 	mu   sync.Mutex // protects the fields below
 	busy bool
 	err  error // result of the last completed attempt

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 // subscriptionKeeper makes the subscriptions of a primary wait for the synchronous standbys, if the
@@ -13,11 +14,8 @@ import (
 type subscriptionKeeper struct {
 	*base
 	sessions *sessions
-	work     backgroundTask // runs protect
-
-	// The following fields are protected by mu.
-	busy    bool
-	failure string // the error of the last attempt, or ""
+	work     task.Task // runs protect
+	failure  string    // the error of the last attempt, or ""; used only by work
 }
 
 // observe changes the unprotected subscriptions in the background, unless that is in progress.
@@ -25,26 +23,15 @@ func (k *subscriptionKeeper) observe(row logicalRow) {
 	if !row.Unprotected {
 		return
 	}
-	k.mu.Lock()
-	running := k.busy
-	k.busy = true
-	k.mu.Unlock()
-	if running {
-		return
-	}
-	k.work.Start(k.lifetime, func(ctx context.Context) {
+	k.work.StartIfIdle(k.lifetime, func(ctx context.Context) {
 		failure := ""
 		if err := k.protect(ctx); err != nil && ctx.Err() == nil {
 			failure = err.Error()
 		}
-		k.mu.Lock()
-		isNew := failure != "" && failure != k.failure
-		k.busy = false
-		k.failure = failure
-		k.mu.Unlock()
-		if isNew {
+		if failure != "" && failure != k.failure {
 			k.log.Warn("could not make the subscriptions wait for standbys", "error", failure)
 		}
+		k.failure = failure
 	})
 }
 

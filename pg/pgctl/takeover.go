@@ -21,6 +21,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // CheckTakeOver implements servercheck.Inspector.
@@ -134,7 +135,7 @@ func (f *bootstrapper) dropFormerSlot(name string) {
 			continue
 		}
 		left := true
-		err := f.peers.tryAccess(f.lifetime, up, "", func(ctx context.Context, s *client.Session) error {
+		err := f.peers.Query(f.lifetime, up, peer.Regular, func(ctx context.Context, s *client.Session) error {
 			former := client.QuoteLiteral(name)
 			_, err := s.Rows(ctx, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active AND slot_name ="+former+
 				" AND EXISTS (SELECT FROM pg_replication_slots WHERE active AND slot_name ="+client.QuoteLiteral(up.Slot)+")")
@@ -175,7 +176,7 @@ func GiveBack(config Config, configFile string) error {
 	if exists, err := host.Exists(cfg.StateDir); err != nil || !exists {
 		return err
 	}
-	lock, err := process.Lock(filepath.Join(cfg.StateDir, "lock"), cfg.runner())
+	lock, err := cfg.lockState()
 	if err != nil {
 		return fmt.Errorf("could not hand back server in %s: %w", cfg.DataDir, err)
 	}

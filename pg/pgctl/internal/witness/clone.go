@@ -1,4 +1,4 @@
-package pgctl
+package witness
 
 import (
 	"context"
@@ -9,20 +9,21 @@ import (
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
 // Clone implements pg.Controller; see pg.FeatureWitness. It removes the old WAL first, to make room.
-func (w *witness) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+func (w *Witness) Clone(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return w.clone(ctx, source, false)
 }
 
 // CloneBeside implements pg.Controller.
-func (w *witness) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
+func (w *Witness) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return w.clone(ctx, source, true)
 }
 
-func (w *witness) clone(ctx context.Context, source pg.Upstream, keep bool) (minRecovery pg.Position, err error) {
+func (w *Witness) clone(ctx context.Context, source pg.Upstream, keep bool) (minRecovery pg.Position, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	w.operation.Lock()
@@ -30,7 +31,7 @@ func (w *witness) clone(ctx context.Context, source pg.Upstream, keep bool) (min
 	w.mu.Lock()
 	w.cancelCopy = cancel
 	w.mu.Unlock()
-	switch kept, err := host.Exists(w.path(witnessPrevious)); {
+	switch kept, err := host.Exists(w.path(previousStore)); {
 	case err != nil:
 		return minRecovery, err
 	case kept:
@@ -38,55 +39,56 @@ func (w *witness) clone(ctx context.Context, source pg.Upstream, keep bool) (min
 	case !keep && w.running() != nil:
 		return minRecovery, errors.New("the witness is running; stop it first")
 	case !keep:
-		if err := w.remove(witnessActive); err != nil {
+		if err := w.remove(activeStore); err != nil {
 			return minRecovery, err
 		}
 	}
 	if minRecovery, err = w.copyWAL(ctx, source); err != nil {
-		return minRecovery, errors.Join(fmt.Errorf("could not copy WAL from %s: %w", source.Address(), err), w.remove(witnessNew))
+		return minRecovery, errors.Join(fmt.Errorf("could not copy WAL from %s: %w", source.Address(), err), w.remove(newStore))
 	}
 	if keep {
 		_ = w.stop() // damaged WAL is retained as it is
-		if err := w.cfg.account.Rename(w.path(witnessActive), w.path(witnessPrevious)); err != nil {
+		if err := w.owner.Rename(w.active, w.path(previousStore)); err != nil {
 			return minRecovery, err
 		}
 	}
 	w.setServer(nil, pg.ProcessStopped) // an earlier crash concerned the old WAL
-	return minRecovery, w.cfg.account.Rename(w.path(witnessNew), w.path(witnessActive))
+	return minRecovery, w.owner.Rename(w.path(newStore), w.active)
 }
 
 // copyWAL creates a new store with the source's WAL up to its current position, which it returns.
-func (w *witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
-	if err := w.remove(witnessNew); err != nil {
+func (w *Witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
+	if err := w.remove(newStore); err != nil {
 		return minRecovery, err
 	}
-	remote, err := w.peers.openWAL(ctx, source)
+	remote, err := w.peers.OpenWAL(ctx, source)
 	if err != nil {
 		return minRecovery, err
 	}
-	defer remote.session.Close()
+	defer remote.Session.Close()
 	start, err := w.firstSegment(ctx, remote)
 	if err != nil {
 		return minRecovery, err
 	}
-	store, err := walstore.Create(w.cfg.account, w.path(witnessNew), walstore.Origin{
-		SystemID: remote.remote.SystemID, Version: remote.session.Conn.ParameterStatus("server_version"),
-		SegmentSize: remote.geometry.Segment, PageSize: remote.geometry.Page,
+	store, err := walstore.Create(w.owner, w.path(newStore), walstore.Origin{
+		SystemID: remote.Remote.SystemID, Version: remote.Session.Conn.ParameterStatus("server_version"),
+		SegmentSize: remote.Geometry.Segment, PageSize: remote.Geometry.Page,
 	}, start, w.maxSize.Load)
 	if err == nil {
-		err = store.RoomUpTo(remote.remote.Flushed)
+		err = store.RoomUpTo(remote.Remote.Flushed)
 	}
 	if err != nil {
 		return minRecovery, err
 	}
-	minRecovery = pg.Position{Timeline: remote.remote.Lineage.Timeline, LSN: remote.remote.Flushed}
-	receiver := &walReceiver{
-		peers: w.peers,
-		store: store,
-		up:    pg.Upstream{Host: source.Host, Port: source.Port, Name: "pghad copy"},
-		until: minRecovery.LSN,
+	minRecovery = pg.Position{Timeline: remote.Remote.Lineage.Timeline, LSN: remote.Remote.Flushed}
+	r := &receiver{
+		peers:   w.peers,
+		store:   store,
+		up:      pg.Upstream{Host: source.Host, Port: source.Port, Name: "pghad copy"},
+		until:   minRecovery.LSN,
+		timeout: w.cfg.StreamTimeout,
 	}
-	err = receiver.run(ctx)
+	err = r.run(ctx)
 	if errors.Is(err, errCopied) {
 		err = nil // If the store has failed, Close returns that error.
 	}
@@ -95,16 +97,15 @@ func (w *witness) copyWAL(ctx context.Context, source pg.Upstream) (minRecovery 
 
 // firstSegment returns the start of the oldest WAL that the other nodes need and the source still
 // has.
-func (w *witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg.LSN, err error) {
+func (w *Witness) firstSegment(ctx context.Context, source *peer.WAL) (start pg.LSN, err error) {
 	// The search can take many requests, so each has its own timeout.
 	request := func() (context.Context, context.CancelFunc) {
 		return timectx.With(ctx, w.cfg.Clock, w.cfg.StreamTimeout, "check for available WAL")
 	}
-	lineage := &source.remote.Lineage
-	size := pg.LSN(source.geometry.Segment)
-	end := source.remote.Flushed
+	size := pg.LSN(source.Geometry.Segment)
+	end := source.Remote.Flushed
 	bounded, cancel := request()
-	lineage.History, err = fetchHistory(bounded, source.session, source.address, lineage.Timeline)
+	err = source.LoadHistory(bounded)
 	cancel()
 	if err != nil {
 		return 0, err
@@ -113,16 +114,16 @@ func (w *witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg
 		bounded, cancel := request()
 		defer cancel()
 		from := pg.LSN(address)
-		to := min(from+pg.LSN(source.geometry.Page), end)
-		page, err := source.stream(bounded, from, max(to, from+wal.PageHeaderSize))
+		to := min(from+pg.LSN(source.Geometry.Page), end)
+		page, err := source.Stream(bounded, from, max(to, from+wal.PageHeaderSize))
 		if page == nil {
 			return nil, err
 		}
-		return append(page, make([]byte, source.geometry.Page-uint64(len(page)))...), nil
+		return append(page, make([]byte, source.Geometry.Page-uint64(len(page)))...), nil
 	}
 	// The copy starts where walstore.Store.Trim would cut.
 	needed := min(pg.LSN(w.needed.Load()), end)
-	record, err := (&wal.Reader{Geometry: source.geometry, LoadPage: loadPage}).SegmentOfRecord(needed)
+	record, err := (&wal.Reader{Geometry: source.Geometry, LoadPage: loadPage}).SegmentOfRecord(needed)
 	if err != nil {
 		return 0, err
 	}
@@ -135,67 +136,67 @@ func (w *witness) firstSegment(ctx context.Context, source *remoteWAL) (start pg
 }
 
 // remove deletes a store. The rename makes that atomic, because a partial store would look damaged.
-func (w *witness) remove(name string) error {
+func (w *Witness) remove(name string) error {
 	path := w.path(name)
-	trash := w.path(witnessNew)
+	trash := w.path(newStore)
 	if exists, err := host.Exists(path); err != nil || !exists {
 		return err
 	}
 	if path != trash {
-		if err := w.remove(witnessNew); err != nil {
+		if err := w.remove(newStore); err != nil {
 			return err
 		}
-		if err := w.cfg.account.Rename(path, trash); err != nil {
+		if err := w.owner.Rename(path, trash); err != nil {
 			return err
 		}
 	}
-	return w.cfg.account.RemoveAll(trash)
+	return w.owner.RemoveAll(trash)
 }
 
 // TakeBack implements pg.Controller.
-func (w *witness) TakeBack(context.Context) error {
+func (w *Witness) TakeBack(context.Context) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
-	if kept, err := host.Exists(w.path(witnessPrevious)); err != nil || !kept {
-		return errors.Join(err, w.remove(witnessNew))
+	if kept, err := host.Exists(w.path(previousStore)); err != nil || !kept {
+		return errors.Join(err, w.remove(newStore))
 	}
 	_ = w.stop() // the clone is discarded
-	if err := w.remove(witnessActive); err != nil {
+	if err := w.remove(activeStore); err != nil {
 		return err
 	}
-	return w.cfg.account.Rename(w.path(witnessPrevious), w.path(witnessActive))
+	return w.owner.Rename(w.path(previousStore), w.active)
 }
 
 // GiveUp implements pg.Controller.
-func (w *witness) GiveUp(context.Context) error {
+func (w *Witness) GiveUp(context.Context) error {
 	w.operation.Lock()
 	defer w.operation.Unlock()
-	return w.remove(witnessPrevious)
+	return w.remove(previousStore)
 }
 
 // CanRetain implements pg.Controller. Retaining only renames a directory, so it needs no room.
-func (w *witness) CanRetain(context.Context) error { return nil }
+func (w *Witness) CanRetain(context.Context) error { return nil }
 
 // Retain implements pg.Controller. If move is false, the files are shared by hard links, which is
 // safe because a witness never overwrites its WAL.
-func (w *witness) Retain(_ context.Context, label string, move bool) (string, error) {
+func (w *Witness) Retain(_ context.Context, label string, move bool) (string, error) {
 	w.operation.Lock()
 	defer w.operation.Unlock()
 	if w.running() != nil {
 		return "", errors.New("the witness is running; stop it first")
 	}
-	dir := w.path(witnessRetained + label)
+	dir := w.path(retainedPrefix + label)
 	if exists, err := host.Exists(dir); err != nil || exists {
 		return dir, err
 	}
 	if move {
-		return dir, w.cfg.account.Rename(w.cfg.DataDir, dir)
+		return dir, w.owner.Rename(w.active, dir)
 	}
-	if err := w.remove(witnessNew); err != nil {
+	if err := w.remove(newStore); err != nil {
 		return "", err
 	}
-	if err := walstore.Link(w.cfg.account, w.path(witnessNew), w.cfg.DataDir); err != nil {
+	if err := walstore.Link(w.owner, w.path(newStore), w.active); err != nil {
 		return "", err
 	}
-	return dir, w.cfg.account.Rename(w.path(witnessNew), dir)
+	return dir, w.owner.Rename(w.path(newStore), dir)
 }

@@ -1,4 +1,4 @@
-package pgctl
+package peer
 
 import (
 	"context"
@@ -45,32 +45,33 @@ func (h *hungDatabases) set(up pg.Upstream, state hungDatabase) {
 
 // trySQL calls a function that logs in to a server's database. During the backoff, it returns the
 // last timeout instead.
-func (p *peers) trySQL(up pg.Upstream, use func() error) error {
+func (p *Client) trySQL(up pg.Upstream, use func() error) error {
 	const longestPause = 5 * time.Minute
 	hung := p.hung.get(up)
-	if p.clock.Since(hung.since) < hung.pause {
+	if p.cfg.Clock.Since(hung.since) < hung.pause {
 		return hung.err
 	}
 	err := use()
 	if errors.Is(err, context.DeadlineExceeded) {
-		p.hung.set(up, hungDatabase{err, p.clock.Now(), min(2*max(hung.pause, 2*p.cfg.timeouts.Connect), longestPause)})
+		p.hung.set(up, hungDatabase{err, p.cfg.Clock.Now(), min(2*max(hung.pause, 2*p.cfg.ConnectTimeout), longestPause)})
 	} else {
 		p.hung.set(up, hungDatabase{})
 	}
 	return err
 }
 
-// withFallback calls a function with SQL. If the server refuses that or does not respond, it calls
-// the function again with peers that open only physical replication connections.
-func (p *peers) withFallback(ctx context.Context, up pg.Upstream, use func(*peers) error) error {
+// WithFallback calls a function with SQL. If the server refuses that or does not respond, it calls
+// the function again with a client that opens only physical replication connections.
+func (p *Client) WithFallback(ctx context.Context, up pg.Upstream, use func(*Client) error) error {
 	err := p.trySQL(up, func() error { return use(p) })
 	state := client.SQLState(err)
 	refused := state != "" && state != client.CannotConnectNow && state != client.InvalidPassword
 	if ctx.Err() != nil || !refused && !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	physical := &peers{base: p.base, credentials: p.credentials, noSQL: true}
-	defer physical.remote.Close()
+	physical := &Client{Passwords: p.Passwords, cfg: p.cfg}
+	physical.cfg.PhysicalOnly = true
+	defer physical.Close()
 	err = use(physical)
 	if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, pg.ErrUnreachable) {
 		p.hung.set(up, hungDatabase{}) // the whole server is unavailable
@@ -86,27 +87,27 @@ func isStandby(ctx context.Context, s *client.Session) (bool, error) {
 	return err == nil && row[0] == "on", err
 }
 
-// maxSendSize is the size of a WAL sender's messages while it catches up. A stream starts at a
+// MaxSendSize is the size of a WAL sender's messages while it catches up. A stream starts at a
 // multiple of it, so that no message spans two segments and is lost because only the second one is
 // missing.
-const maxSendSize = 128 << 10
+const MaxSendSize = 128 << 10
 
-// stream returns a range of one segment, or nil if the server has removed or not yet flushed it.
-// The lineage of the server must be complete.
-func (w *remoteWAL) stream(ctx context.Context, start, end pg.LSN) ([]byte, error) {
-	if end > w.remote.Flushed {
+// Stream returns a range of one segment, or nil if the server has removed or not yet flushed it.
+// LoadHistory must have been called.
+func (w *WAL) Stream(ctx context.Context, start, end pg.LSN) ([]byte, error) {
+	if end > w.Remote.Flushed {
 		return nil, nil
 	}
-	lineage := w.remote.Lineage
-	size := pg.LSN(w.geometry.Segment)
-	from := start - start%maxSendSize
+	lineage := w.Remote.Lineage
+	size := pg.LSN(w.Geometry.Segment)
+	from := start - start%MaxSendSize
 	// The file of the last timeline in a segment also has the WAL of the earlier ones, whose own
 	// files may have been renamed.
 	for timeline := lineage.Owner(start - start%size + size); timeline >= lineage.Owner(end); timeline-- {
 		if !lineage.Contains(pg.Position{Timeline: timeline, LSN: end}) {
 			continue
 		}
-		switch data, err := w.session.StreamWAL(ctx, timeline, from, end); {
+		switch data, err := w.Session.StreamWAL(ctx, timeline, from, end); {
 		case client.SQLState(err) == client.UndefinedFile:
 		case err != nil:
 			return nil, err
@@ -119,14 +120,14 @@ func (w *remoteWAL) stream(ctx context.Context, start, end pg.LSN) ([]byte, erro
 
 // firstMissingSegment is diagnose.FirstMissingWAL without SQL. PostgreSQL removes the
 // oldest segments first, so it checks only the two with which a stream would start.
-func (w *remoteWAL) firstMissingSegment(ctx context.Context, from pg.LSN) (_ string, err error) {
-	if w.remote.Lineage.History, err = fetchHistory(ctx, w.session, w.address, w.remote.Lineage.Timeline); err != nil {
+func (w *WAL) firstMissingSegment(ctx context.Context, from pg.LSN) (string, error) {
+	if err := w.LoadHistory(ctx); err != nil {
 		return "", err
 	}
-	size := pg.LSN(w.geometry.Segment)
-	for at := from - from%size; at <= from+size && at+wal.PageHeaderSize <= w.remote.Flushed; at += size {
-		if header, err := w.stream(ctx, at, at+wal.PageHeaderSize); header == nil {
-			return w.geometry.FileName(0, at)[8:], err
+	size := pg.LSN(w.Geometry.Segment)
+	for at := from - from%size; at <= from+size && at+wal.PageHeaderSize <= w.Remote.Flushed; at += size {
+		if header, err := w.Stream(ctx, at, at+wal.PageHeaderSize); header == nil {
+			return w.Geometry.FileName(0, at)[8:], err
 		}
 	}
 	return "", nil

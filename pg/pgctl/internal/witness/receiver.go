@@ -1,4 +1,4 @@
-package pgctl
+package witness
 
 import (
 	"context"
@@ -14,14 +14,16 @@ import (
 	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
-// walReceiver streams WAL from one upstream into the store of a witness.
-type walReceiver struct {
-	peers *peers
-	store *walstore.Store
-	up    pg.Upstream
+// receiver streams WAL from one upstream into the store of a witness.
+type receiver struct {
+	peers   *peer.Client
+	store   *walstore.Store
+	up      pg.Upstream
+	timeout time.Duration // see Config.StreamTimeout
 	// until, if not zero, makes this a copy that ends at that position and acknowledges nothing.
 	until pg.LSN
 	// onStream, if not nil, is called whenever streaming starts on a timeline.
@@ -38,12 +40,13 @@ var errCopied = errors.New("the copy is complete")
 
 // run streams over one connection until it fails or ctx is done. It follows the upstream across
 // timelines.
-func (r *walReceiver) run(ctx context.Context) error {
-	conn, err := r.peers.dialAs(ctx, r.up, "true", r.up.Name)
+func (r *receiver) run(ctx context.Context) error {
+	session, err := r.peers.Dial(ctx, r.up, peer.Physical, r.up.Name)
 	if err != nil {
 		return err
 	}
-	r.session = &client.Session{Conn: conn}
+	r.session = session
+	conn := session.Conn
 	defer conn.Conn().Close() //nolint:errcheck // the connection may be broken
 	defer context.AfterFunc(ctx, func() { _ = conn.Conn().Close() })()
 	r.start = r.store.StreamStart()
@@ -59,11 +62,11 @@ func (r *walReceiver) run(ctx context.Context) error {
 
 // nextTimeline checks that the upstream continues the stored WAL, and returns the timeline to
 // request.
-func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err error) {
-	ctx, cancel := r.peers.withStatementTimeout(ctx, "identification of "+r.up.Address())
+func (r *receiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err error) {
+	ctx, cancel := r.peers.WithStatementTimeout(ctx, "identification of "+r.up.Address())
 	defer cancel()
 	var remote pg.Remote
-	identifyErr := identifySystem(ctx, r.session, &remote)
+	identifyErr := peer.IdentifySystem(ctx, r.session, &remote)
 	scanErr := r.store.Scan() // reads only the local WAL
 	if err := errors.Join(identifyErr, scanErr); err != nil {
 		return 0, err
@@ -72,7 +75,7 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 	if remote.SystemID != own.SystemID {
 		return 0, &pg.FaultError{Kind: pg.ErrForeign, Address: r.up.Address(), Err: fmt.Errorf("system identifier %s instead of %s", remote.SystemID, own.SystemID)}
 	}
-	if remote.Lineage.History, err = fetchHistory(ctx, r.session, r.up.Address(), remote.Lineage.Timeline); err != nil {
+	if remote.Lineage.History, err = peer.FetchHistory(ctx, r.session, r.up.Address(), remote.Lineage.Timeline); err != nil {
 		return 0, err
 	}
 	if own.End != 0 && !remote.Lineage.Contains(own.Position()) {
@@ -84,7 +87,7 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 		return 0, fmt.Errorf("timeline %d of %s starts at %s, before the end of an incomplete record", remote.Lineage.Timeline, r.up.Address(), end)
 	}
 	// A standby that catches up from the witness requests the same history files.
-	err = r.peers.copyHistories(ctx, r.session, remote.Lineage.Timeline, own.Files.Directory)
+	err = r.peers.CopyHistories(ctx, r.session, remote.Lineage.Timeline, own.Files.Directory)
 	r.lineage = remote.Lineage
 	return r.segmentTimeline(), err
 }
@@ -92,20 +95,20 @@ func (r *walReceiver) nextTimeline(ctx context.Context) (_ pg.Timeline, err erro
 // segmentTimeline returns the last timeline in the segment that is received next. Its file also
 // contains the WAL of the earlier timelines, whose own files a server that archives renames when it
 // is promoted.
-func (r *walReceiver) segmentTimeline() pg.Timeline {
+func (r *receiver) segmentTimeline() pg.Timeline {
 	at := pg.LSN(r.received.Load())
 	size := pg.LSN(r.store.Snapshot().SegmentSize)
 	return r.lineage.Owner(at - at%size + size)
 }
 
 // stream receives the WAL of one timeline. It returns nil when that timeline has ended.
-func (r *walReceiver) stream(timeline pg.Timeline) error {
+func (r *receiver) stream(timeline pg.Timeline) error {
 	slot := ""
 	start := pg.LSN(r.received.Load())
 	if r.up.Slot != "" {
 		slot = "SLOT " + pgquote.Identifier(r.up.Slot) + " "
 	}
-	err := r.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, start-start%maxSendSize, timeline)})
+	err := r.send(&pgproto3.Query{String: fmt.Sprintf("START_REPLICATION %sPHYSICAL %s TIMELINE %d", slot, start-start%peer.MaxSendSize, timeline)})
 	for err == nil {
 		var message pgproto3.BackendMessage
 		switch message, err = r.receive(); message.(type) {
@@ -122,7 +125,7 @@ func (r *walReceiver) stream(timeline pg.Timeline) error {
 
 // copyWAL appends WAL until the upstream ends the stream. Another goroutine flushes it, so that
 // each flush covers everything that arrived during the previous one.
-func (r *walReceiver) copyWAL(timeline pg.Timeline) (err error) {
+func (r *receiver) copyWAL(timeline pg.Timeline) (err error) {
 	if r.onStream != nil {
 		r.onStream(timeline)
 	}
@@ -171,7 +174,7 @@ func (r *walReceiver) copyWAL(timeline pg.Timeline) (err error) {
 }
 
 // handle processes a message of the stream, and reports whether a status update is due.
-func (r *walReceiver) handle(message *pgproto3.CopyData) (report bool, err error) {
+func (r *receiver) handle(message *pgproto3.CopyData) (report bool, err error) {
 	start, data, ok := client.ParseWALData(message)
 	if !ok {
 		return client.RequestsReply(message), nil
@@ -193,7 +196,7 @@ func (r *walReceiver) handle(message *pgproto3.CopyData) (report bool, err error
 }
 
 // append stores each part of the data under the timeline that wrote it.
-func (r *walReceiver) append(at pg.LSN, data []byte) error {
+func (r *receiver) append(at pg.LSN, data []byte) error {
 	for len(data) > 0 {
 		timeline := r.lineage.Owner(at + 1)
 		part := data
@@ -211,8 +214,8 @@ func (r *walReceiver) append(at pg.LSN, data []byte) error {
 
 // flush flushes and acknowledges the WAL whenever that is due, until the channel is closed. It also
 // requests a keepalive message from an idle upstream.
-func (r *walReceiver) flush(due <-chan struct{}) error {
-	ticker := time.NewTicker(r.peers.cfg.StreamTimeout / 4)
+func (r *receiver) flush(due <-chan struct{}) error {
+	ticker := time.NewTicker(r.timeout / 4)
 	defer ticker.Stop()
 	for open := true; open; {
 		ping := false
@@ -239,8 +242,8 @@ func (r *walReceiver) flush(due <-chan struct{}) error {
 	return nil
 }
 
-func (r *walReceiver) receive() (pgproto3.BackendMessage, error) {
-	_ = r.session.Conn.Conn().SetReadDeadline(time.Now().Add(r.peers.cfg.StreamTimeout)) // fails only on a closed connection
+func (r *receiver) receive() (pgproto3.BackendMessage, error) {
+	_ = r.session.Conn.Conn().SetReadDeadline(time.Now().Add(r.timeout)) // fails only on a closed connection
 	message, err := r.session.Conn.Frontend().Receive()
 	if failure, ok := message.(*pgproto3.ErrorResponse); ok {
 		return nil, pgconn.ErrorResponseToPgError(failure)
@@ -249,13 +252,13 @@ func (r *walReceiver) receive() (pgproto3.BackendMessage, error) {
 }
 
 // send writes to the connection directly, because another goroutine may be receiving.
-func (r *walReceiver) send(message pgproto3.FrontendMessage) error {
+func (r *receiver) send(message pgproto3.FrontendMessage) error {
 	data, err := message.Encode(nil)
 	if err != nil {
 		return err
 	}
 	conn := r.session.Conn.Conn()
-	_ = conn.SetWriteDeadline(time.Now().Add(r.peers.cfg.StreamTimeout)) // fails only on a closed connection
+	_ = conn.SetWriteDeadline(time.Now().Add(r.timeout)) // fails only on a closed connection
 	_, err = conn.Write(data)
 	return err
 }

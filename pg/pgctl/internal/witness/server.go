@@ -1,12 +1,10 @@
-package pgctl
+package witness
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -29,12 +27,12 @@ const (
 	trimInterval                         = 250 * time.Millisecond
 )
 
-// witnessConnections numbers the connections of all witnesses; see pg.Receiver.PID.
-var witnessConnections atomic.Int64
+// connections numbers the connections of all witnesses; see pg.Receiver.PID.
+var connections atomic.Int64
 
-// witnessServer is one run of a witness. The holder of witness.operation calls follow and stop.
-type witnessServer struct {
-	w       *witness
+// server is one run of a witness. The holder of Witness.operation calls follow and stop.
+type server struct {
+	w       *Witness
 	store   *walstore.Store
 	started time.Time
 
@@ -66,17 +64,17 @@ func (g *taskGroup) stop() {
 	g.running.Wait()
 }
 
-func startWitnessServer(ctx context.Context, w *witness) (*witnessServer, error) {
-	store, err := walstore.Open(w.cfg.account, w.cfg.DataDir, w.maxSize.Load)
+func startServer(ctx context.Context, w *Witness) (*server, error) {
+	store, err := walstore.Open(w.owner, w.active, w.maxSize.Load)
 	if err != nil {
 		return nil, err
 	}
-	s := &witnessServer{w: w, store: store, started: w.cfg.Clock.Now()}
-	server := &walserver.Server{
+	s := &server{w: w, store: store, started: w.cfg.Clock.Now()}
+	sender := &walserver.Server{
 		Store:     store,
-		User:      w.cfg.ReplicationUser,
-		Passwords: w.peers.credentials.accepted,
-		TLS:       w.config.serverTLS(),
+		User:      w.cfg.Peers.User,
+		Passwords: w.peers.Passwords.Accepted,
+		TLS:       w.cfg.serverTLS(),
 		Receives:  s.receives,
 		Logger:    w.cfg.Logger,
 		Certify:   w.certify,
@@ -92,12 +90,12 @@ func startWitnessServer(ctx context.Context, w *witness) (*witnessServer, error)
 			s.serving.stop()
 			return nil, err
 		}
-		s.serving.start(func(ctx context.Context) { server.Serve(ctx, listener) })
+		s.serving.start(func(ctx context.Context) { sender.Serve(ctx, listener) })
 	}
 	return s, nil
 }
 
-func (s *witnessServer) stop() error {
+func (s *server) stop() error {
 	s.following.stop()
 	s.serving.stop()
 	return s.store.Close()
@@ -105,7 +103,7 @@ func (s *witnessServer) stop() error {
 
 // follow changes the upstream. With the zero value, it returns once no more WAL can be
 // acknowledged.
-func (s *witnessServer) follow(up pg.Upstream) error {
+func (s *server) follow(up pg.Upstream) error {
 	up.NoDelay = false
 	if up == s.upstream() {
 		return s.store.Err()
@@ -122,20 +120,20 @@ func (s *witnessServer) follow(up pg.Upstream) error {
 	return s.store.Err()
 }
 
-func (s *witnessServer) upstream() pg.Upstream {
+func (s *server) upstream() pg.Upstream {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.up
 }
 
-func (s *witnessServer) receives() bool {
+func (s *server) receives() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.receiver != nil
 }
 
 // receive streams from the upstream, and reconnects until ctx is done or the store has failed.
-func (s *witnessServer) receive(ctx context.Context) {
+func (s *server) receive(ctx context.Context) {
 	up := s.upstream()
 	for pause := minReconnectPause; s.store.Err() == nil; pause = min(2*pause, maxReconnectPause) {
 		err := s.obstacle()
@@ -155,22 +153,23 @@ func (s *witnessServer) receive(ctx context.Context) {
 	}
 }
 
-func (s *witnessServer) connect(ctx context.Context, up pg.Upstream) error {
-	id := int(witnessConnections.Add(1))
-	r := &walReceiver{peers: s.w.peers, store: s.store, up: up, onStream: func(timeline pg.Timeline) {
+func (s *server) connect(ctx context.Context, up pg.Upstream) error {
+	id := int(connections.Add(1))
+	r := &receiver{peers: s.w.peers, store: s.store, up: up, timeout: s.w.cfg.StreamTimeout}
+	r.onStream = func(timeline pg.Timeline) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.receiver = &pg.Receiver{State: "streaming", Host: up.Host, Port: up.Port, Slot: up.Slot, Timeline: timeline, PID: id}
 		if errors.Is(s.failure, pg.ErrDiskFull) {
 			s.failure = nil
 		}
-	}}
+	}
 	err := r.run(ctx)
 	return errors.Join(err, s.store.EndStream())
 }
 
 // disconnected records why the stream is down, and logs a reason that is new.
-func (s *witnessServer) disconnected(ctx context.Context, err error) {
+func (s *server) disconnected(ctx context.Context, err error) {
 	s.mu.Lock()
 	before := s.failure
 	s.receiver = nil
@@ -183,7 +182,7 @@ func (s *witnessServer) disconnected(ctx context.Context, err error) {
 
 // obstacle returns the reason why the last connection ended, if only this side can know that
 // reason.
-func (s *witnessServer) obstacle() error {
+func (s *server) obstacle() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if errors.Is(s.failure, pg.ErrDiskFull) ||
@@ -202,7 +201,7 @@ func (s *witnessServer) obstacle() error {
 }
 
 // trim removes the WAL that is no longer needed, until ctx is done.
-func (s *witnessServer) trim(ctx context.Context) {
+func (s *server) trim(ctx context.Context) {
 	for failed := false; timectx.Sleep(ctx, s.w.cfg.Clock, trimInterval) == nil; {
 		err := s.store.Trim(pg.LSN(s.w.needed.Load()))
 		if err != nil && !failed {
@@ -213,7 +212,7 @@ func (s *witnessServer) trim(ctx context.Context) {
 }
 
 // describe fills in the status of a running witness.
-func (s *witnessServer) describe(status *pg.Status) {
+func (s *server) describe(status *pg.Status) {
 	now := s.store.Snapshot()
 	status.Process = pg.ProcessRunning
 	status.Health = pg.HealthAlive
@@ -235,38 +234,4 @@ func (s *witnessServer) describe(status *pg.Status) {
 	if errors.Is(s.failure, pg.ErrDiskFull) {
 		status.DiskFull = s.failure.Error()
 	}
-}
-
-// certify implements walserver.Server.Certify.
-func (w *witness) certify(user string, chain []*x509.Certificate) (suffices bool, _ error) {
-	if w.config.ClientCA == "" {
-		return false, nil
-	}
-	if len(chain) == 0 {
-		return false, errors.New("the client sent none")
-	}
-	roots, err := os.ReadFile(w.config.ClientCA)
-	if err != nil {
-		return false, err
-	}
-	options := x509.VerifyOptions{
-		Roots:         x509.NewCertPool(),
-		Intermediates: x509.NewCertPool(),
-		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
-	}
-	options.Roots.AppendCertsFromPEM(roots)
-	for _, cert := range chain[1:] {
-		options.Intermediates.AddCert(cert)
-	}
-	if _, err := chain[0].Verify(options); err != nil || w.cfg.WitnessUser == "" {
-		return false, err
-	}
-	// Both names can read all WAL on a database server too. A witness without the replication
-	// password could not check it.
-	name := chain[0].Subject.CommonName
-	isWitness := name == w.cfg.WitnessUser && user == name
-	if isWitness {
-		return true, nil
-	}
-	return name == certs.ServerName && w.peers.credentials.replicationPassword() == "", nil
 }
