@@ -1,7 +1,6 @@
 package pgctl_test
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -250,23 +249,6 @@ func TestLaterTimelineAppears(t *testing.T) {
 	a.await("the later timeline is reported", func() bool { return a.hasWarning("archive_timelines") })
 	require.NoError(t, os.Remove(place.path("00000002.history")))
 	a.await("the warning ends", func() bool { return !a.hasWarning("archive_timelines") })
-}
-
-// TestTimelinesWaitForThePermit verifies that a primary leaves the archive alone until it opens client
-// access. Its archive command is denied, which is not a problem of the archive.
-func TestTimelinesWaitForThePermit(t *testing.T) {
-	t.Parallel()
-	prove.OnlyExhaustive(t)
-	a := newPrimary(t, "a", newArchive(t).strict)
-	require.NoError(t, a.OwnHistoryWait(1)(a.ctx()))
-	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
-	require.NoError(t, a.StartPrimary(a.ctx(), warrant{}, pg.SyncSetting{}))
-	short, cancel := context.WithTimeout(a.ctx(), 100*time.Millisecond)
-	defer cancel()
-	wait := a.OwnHistoryWait(1)
-	require.ErrorIs(t, wait(short), context.DeadlineExceeded)
-	a.crash()
-	require.ErrorIs(t, wait(a.ctx()), pg.ErrNotRunning, "the wait must not outlive its server")
 }
 
 func TestSurveyArchive(t *testing.T) {

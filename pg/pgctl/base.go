@@ -27,9 +27,8 @@ type base struct {
 	mu     sync.Mutex
 	closed bool // protected by mu
 
-	wantsModule  atomic.Bool             // replaces cfg.NoCommitModule, because Reconfigure can change it
-	archiving    atomic.Pointer[Archive] // replaces cfg.Archive, because Reconfigure can change it
-	clientWrites atomic.Uint64           // see pg.Status.Writes
+	wantsModule  atomic.Bool   // replaces cfg.NoCommitModule, because Reconfigure can change it
+	clientWrites atomic.Uint64 // see pg.Status.Writes
 
 	lifetime context.Context // context of background goroutines; canceled by Close
 	end      context.CancelFunc

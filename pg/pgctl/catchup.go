@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/walarchive"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
@@ -30,10 +31,11 @@ import (
 //   - Nothing is added to pg_wal until the whole chain has been checked and the server is stopped.
 type walFetcher struct {
 	*base
-	server *server
-	peers  *peer.Client
-	fencer *fencer
-	copies *copyTracker
+	archiver *archive.Archiver
+	server   *server
+	peers    *peer.Client
+	fencer   *fencer
+	copies   *copyTracker
 }
 
 // catchUp implements Controller.CatchUp.
@@ -99,6 +101,10 @@ func (f *walFetcher) completeBackup(ctx context.Context, source pg.Upstream) err
 	return gap.install(ctx)
 }
 
+// scratchDir holds files from the archive until they have been checked. It is relative to the data
+// directory.
+const scratchDir = walarchive.ScratchPrefix
+
 // walGap is the state of one attempt to fetch WAL.
 type walGap struct {
 	*walFetcher
@@ -147,7 +153,7 @@ func (g *walGap) close() {
 	if g.upstream != nil {
 		g.upstream.Session.Close()
 	}
-	if err := g.removeScratch(); err != nil {
+	if err := g.archiver.Shell().RemoveScratch(); err != nil {
 		g.log.Warn("could not remove WAL that was fetched from the archive", "error", err.Error())
 	}
 }
@@ -201,7 +207,7 @@ func (g *walGap) fetchAfterLocalWAL(ctx context.Context) error {
 // continues until it has passed a record that satisfies the required function, and has reached the
 // part of the upstream's WAL that has no gaps.
 func (g *walGap) fetch(ctx context.Context, start pg.LSN, required func(wal.Record) bool) error {
-	if err := g.removeScratch(); err != nil {
+	if err := g.archiver.Shell().RemoveScratch(); err != nil {
 		return err
 	}
 	if err := g.cfg.account.MakeDir(g.dataPath(scratchDir), 0o700); err != nil {
@@ -224,7 +230,7 @@ func (g *walGap) fetch(ctx context.Context, start pg.LSN, required func(wal.Reco
 	case err != nil || passed && joined:
 		return err
 	case !joined && g.archivedEnd > 0:
-		return g.archiveFault(fmt.Errorf("the archived WAL does not lead to the WAL of %s: the chain of records breaks at %s", g.up.Address(), end), foreignWALRemedy)
+		return g.archiver.Shell().Fault(fmt.Errorf("the archived WAL does not lead to the WAL of %s: the chain of records breaks at %s", g.up.Address(), end), foreignWALRemedy)
 	}
 	return &pg.FaultError{
 		Kind: pg.ErrDiverged, Address: g.up.Address(), Err: fmt.Errorf("the WAL from %s to %s does not contain the end of the backup", start, end),
@@ -274,7 +280,7 @@ func (g *walGap) load(ctx context.Context, start pg.LSN) (data []byte, err error
 	}
 	for _, span := range g.local {
 		if span.Start >= start && span.End <= start+size && datadir.Sum(data[span.Start-start:span.End-start]) != span.Sum {
-			return nil, g.archiveFault(fmt.Errorf("%s differs from the local WAL before %s", file.name, span.End), foreignWALRemedy)
+			return nil, g.archiver.Shell().Fault(fmt.Errorf("%s differs from the local WAL before %s", file.name, span.End), foreignWALRemedy)
 		}
 	}
 	g.fetched = append(g.fetched, file)
@@ -297,22 +303,22 @@ func (g *walGap) stream(ctx context.Context, timeline pg.Timeline, start, end pg
 
 // restore reads a segment from the archive.
 func (g *walGap) restore(ctx context.Context, name string) ([]byte, error) {
-	if g.archiving.Load().RestoreCommand == "" {
+	if g.archiver.Settings().RestoreCommand == "" {
 		return nil, &pg.FaultError{
 			Kind: pg.ErrWALRemoved, Address: g.up.Address(), Err: errors.New("the upstream no longer has WAL file " + name),
 			Remedy: "set Config.Archive.RestoreCommand so that the WAL can be read from the archive",
 		}
 	}
-	data, err := g.readArchive(ctx, name, "pg_wal")
+	data, err := g.archiver.Read(ctx, name, "pg_wal")
 	// The exit status does not distinguish a missing file from a dropped connection, and giving up
 	// costs a re-clone.
 	for _, pause := range []time.Duration{200 * time.Millisecond, time.Second} {
 		if errors.Is(err, walarchive.ErrDeclined) && timectx.Sleep(ctx, g.clock, pause) == nil {
-			data, err = g.readArchive(ctx, name, "pg_wal")
+			data, err = g.archiver.Read(ctx, name, "pg_wal")
 		}
 	}
 	if size := g.upstream.Geometry.Segment; err == nil && uint64(len(data)) != size {
-		return nil, g.archiveFault(fmt.Errorf("archived file %s has %d bytes instead of %d", name, len(data), size), foreignWALRemedy)
+		return nil, g.archiver.Shell().Fault(fmt.Errorf("archived file %s has %d bytes instead of %d", name, len(data), size), foreignWALRemedy)
 	}
 	return data, err
 }

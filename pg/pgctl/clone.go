@@ -344,7 +344,7 @@ func (c *copier) expandCommand(command []string, source pg.Upstream, dir string)
 // checkCopy verifies the version and system identifier of a copy before it replaces the old data.
 func (c *copier) checkCopy(plan copyPlan) error {
 	dir := plan.dir()
-	if err := c.cfg.checkVersion(dir); err != nil {
+	if err := datadir.CheckVersion(dir, c.cfg.BinDir, c.cfg.version); err != nil {
 		return fmt.Errorf("could not check cloned data: %w", err)
 	}
 	control, err := datadir.ReadControl(dir)

@@ -21,7 +21,9 @@ import (
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 	"github.com/pghad/pghad/pg/pgctl/internal/peer"
+	"github.com/pghad/pghad/pg/pgctl/internal/restore"
 )
 
 // Config specifies where the server's files are and how the server is run. A field with the zero
@@ -182,7 +184,7 @@ type Config struct {
 	version   int          // version of BinDir, as server_version_num
 
 	timeouts      timeouts
-	restoreLimits restoreLimits
+	restoreLimits restore.Limits
 }
 
 // timeouts suit all servers, so only tests change them.
@@ -456,6 +458,18 @@ func (cfg *Config) files(archiveCommand string) conf.Config {
 	}
 }
 
+// archive returns the configuration of the archiver.
+func (cfg *Config) archive() archive.Config {
+	return archive.Config{
+		DataDir:        cfg.DataDir,
+		StateDir:       cfg.StateDir,
+		User:           cfg.account,
+		UnusedTimeline: cfg.UnusedTimeline,
+		Clock:          cfg.Clock,
+		Logger:         cfg.Logger,
+	}
+}
+
 // peers returns the configuration of the connections to other servers.
 func (cfg *Config) peers() peer.Config {
 	return peer.Config{
@@ -526,29 +540,13 @@ func (cfg *Config) checkData() error {
 			Remedy: "change the mode to 0700 or 0750, as PostgreSQL requires",
 		}
 	}
-	err = cfg.checkVersion(cfg.DataDir)
+	err = datadir.CheckVersion(cfg.DataDir, cfg.BinDir, cfg.version)
 	if errors.Is(err, pg.ErrNoData) || errors.Is(err, pg.ErrNotData) {
 		// The directory holds unrelated files or the remains of an interrupted initdb or copy. The
 		// error is reported later, by the first operation that needs the data.
 		return nil
 	}
 	return err
-}
-
-// checkVersion returns an error if the data and the binaries have different major versions.
-func (cfg *Config) checkVersion(dir string) error {
-	major, err := datadir.Major(dir)
-	if err != nil {
-		return err
-	}
-	if want := strconv.Itoa(cfg.version / 10000); major != want {
-		return &pg.FaultError{
-			Kind: pg.ErrUnsupported, Path: dir,
-			Err:    fmt.Errorf("data is from PostgreSQL %s, but the binaries in %s are version %s", major, cfg.BinDir, want),
-			Remedy: "install version " + major + " and make sure that Config.BinDir selects it, or upgrade the data",
-		}
-	}
-	return nil
 }
 
 // passfile returns the path of the file that holds the replication password. Using a file keeps the

@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 )
 
 // configuration applies settings to the server and verifies that they have taken effect.
@@ -27,7 +28,7 @@ type configuration struct {
 	opLock     *opLock
 	settings   *settingsRecord
 	files      *conf.Files
-	archiver   *archiver
+	archiver   *archive.Archiver
 	server     *server
 	sessions   *sessions
 	data       *data
@@ -69,7 +70,7 @@ func (c *configuration) rewrite(server *postmaster, s conf.State) error {
 
 // writeFiles writes the configuration files, after the script that they refer to.
 func (c *configuration) writeFiles(s conf.State) error {
-	if err := c.archiver.writeScript(); err != nil {
+	if err := c.archiver.WriteScript(); err != nil {
 		return err
 	}
 	return c.files.Write(s)
@@ -87,7 +88,7 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	if err := c.writeFiles(s); err != nil || !s.GateOpen {
 		return s, err
 	}
-	return s, c.archiver.permitPrimary(c.server.serving)
+	return s, c.archiver.Permit(c.server.serving)
 }
 
 // finishChange completes an interrupted settings change. Until then, the new settings exist only in
@@ -185,15 +186,16 @@ func (c *configuration) showsRevision(ctx context.Context, want conf.State) erro
 }
 
 func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
+	current := Archive(c.archiver.Settings())
 	before := Settings{
 		Parameters: c.files.Parameters,
 		HBA:        c.files.HBA,
 		SyncSlots:  c.files.SyncSlots,
-		Archive:    c.archiving.Load(),
+		Archive:    &current,
 	}
-	archive := *cmp.Or(s.Archive, before.Archive)
-	archive.Resend = cmp.Or(archive.Resend, defaultResend)
-	s.Archive = &archive
+	wanted := *cmp.Or(s.Archive, &current)
+	wanted.Resend = cmp.Or(wanted.Resend, defaultResend)
+	s.Archive = &wanted
 	if sameServerSettings(before, s) {
 		if c.server.running() == nil || !s.Reload {
 			return nil
@@ -241,17 +243,13 @@ func (c *configuration) reconfigure(ctx context.Context, s Settings) error {
 
 // use makes s the settings that the next change writes.
 func (c *configuration) use(s Settings) error {
-	// Without a command, nothing would revoke the permit, and a later command would find it.
-	if s.Archive.Command == "" {
-		if err := c.archiver.forbidArchiving(); err != nil {
-			return err
-		}
+	if err := c.archiver.Use(archive.Settings(*s.Archive)); err != nil {
+		return err
 	}
-	c.archiving.Store(s.Archive)
 	c.files.Parameters = maps.Clone(s.Parameters)
 	c.files.HBA = slices.Clone(s.HBA)
 	c.files.SyncSlots = s.SyncSlots
-	c.files.ArchiveCommand = c.archiver.archiveCommand()
+	c.files.ArchiveCommand = c.archiver.ServerCommand()
 	c.files.ArchiveTimeout = s.Archive.Timeout
 	return nil
 }

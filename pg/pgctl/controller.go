@@ -13,8 +13,8 @@ import (
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 	"github.com/pghad/pghad/pg/pgctl/internal/peer"
-	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
 var _ pg.Controller = (*Controller)(nil)
@@ -30,35 +30,34 @@ type Controller struct {
 	lock *os.File // prevents other controllers from using StateDir
 
 	// Each component depends only on those listed above it.
-	opLock       *opLock
-	settings     *settingsRecord
-	archiver     *archiver
-	server       *server
-	sessions     *sessions
-	archiveQueue *archiveQueue
-	timelines    *timelineKeeper
-	files        *conf.Files
-	data         *data
-	swap         *swap.Directory
-	config       *configuration
-	peers        *peer.Client
-	role         *replicationRole
-	slots        *slotKeeper
-	consumers    *consumerKeeper
-	conflicts    *conflicts
-	gate         *gate
-	launcher     *launcher
-	fencer       *fencer
-	promoter     *promoter
-	yielder      *yielder
-	attempts     *attemptLimit
-	copier       *copier
-	rewinder     *rewinder
-	besideCloner *besideCloner
-	bootstrapper *bootstrapper
-	observer     *observer
-	selfChecks   *selfChecks
-	fitness      *fitnessChecks
+	opLock         *opLock
+	settings       *settingsRecord
+	archiver       *archive.Archiver
+	server         *server
+	sessions       *sessions
+	archiveMonitor *archive.Monitor
+	files          *conf.Files
+	data           *data
+	swap           *swap.Directory
+	config         *configuration
+	peers          *peer.Client
+	role           *replicationRole
+	slots          *slotKeeper
+	consumers      *consumerKeeper
+	conflicts      *conflicts
+	gate           *gate
+	launcher       *launcher
+	fencer         *fencer
+	promoter       *promoter
+	yielder        *yielder
+	attempts       *attemptLimit
+	copier         *copier
+	rewinder       *rewinder
+	besideCloner   *besideCloner
+	bootstrapper   *bootstrapper
+	observer       *observer
+	selfChecks     *selfChecks
+	fitness        *fitnessChecks
 }
 
 // assemble creates the components of a controller without starting anything. The lock argument is
@@ -67,12 +66,11 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, programs: cfg.programs(lock)}
 	b.listings.Clock = cfg.Clock
 	b.wantsModule.Store(!cfg.NoCommitModule)
-	b.archiving.Store(&cfg.Archive)
 	b.lifetime, b.end = context.WithCancel(context.Background())
 	c := &Controller{base: b, lock: lock}
 	c.opLock = &opLock{base: b, sem: make(chan struct{}, 1)}
 	c.settings = &settingsRecord{base: b}
-	c.archiver = &archiver{base: b}
+	c.archiver = archive.New(b.lifetime, cfg.archive(), archive.Settings(cfg.Archive))
 	c.server = &server{
 		base:       b,
 		settings:   c.settings,
@@ -89,10 +87,9 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		monitor:     newPersistentSession(cfg.MonitorUser, "monitoring role"),
 		maintenance: newPersistentSession(cfg.Superuser, "maintenance"),
 	}
-	c.archiveQueue = &archiveQueue{base: b, archiver: c.archiver, sessions: c.sessions}
-	c.timelines = &timelineKeeper{base: b, archiver: c.archiver}
+	c.archiveMonitor = archive.NewMonitor(c.archiver, c.sessions.connectFor)
 	c.files = &conf.Files{
-		Config:     cfg.files(c.archiver.archiveCommand()),
+		Config:     cfg.files(c.archiver.ServerCommand()),
 		Parameters: cfg.Parameters,
 		HBA:        cfg.HBA,
 		SyncSlots:  cfg.SyncSlots,
@@ -123,7 +120,7 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		sessions: c.sessions,
 		peers:    c.peers,
 	}
-	c.slots = newSlotKeeper(b, c.archiver, c.timelines, c.server, c.sessions)
+	c.slots = newSlotKeeper(b, c.archiver, c.server, c.sessions)
 	c.consumers = &consumerKeeper{
 		base:     b,
 		settings: c.settings,
@@ -185,11 +182,12 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		walSaver: &walSaver{base: b, data: c.data},
 	}
 	c.copier.walFetcher = &walFetcher{
-		base:   b,
-		server: c.server,
-		peers:  c.peers,
-		fencer: c.fencer,
-		copies: &c.copier.copies,
+		archiver: c.archiver,
+		base:     b,
+		server:   c.server,
+		peers:    c.peers,
+		fencer:   c.fencer,
+		copies:   &c.copier.copies,
 	}
 	c.rewinder = &rewinder{
 		base:     b,
@@ -225,16 +223,15 @@ func assemble(cfg Config, lock *os.File) *Controller {
 	}
 	c.selfChecks = &selfChecks{base: b, server: c.server, sessions: c.sessions}
 	c.observer = &observer{
-		base:         b,
-		settings:     c.settings,
-		config:       c.config,
-		archiver:     c.archiver,
-		archiveQueue: c.archiveQueue,
-		timelines:    c.timelines,
-		server:       c.server,
-		sessions:     c.sessions,
-		selfChecks:   c.selfChecks,
-		installation: newInstallation(b),
+		base:           b,
+		settings:       c.settings,
+		config:         c.config,
+		archiver:       c.archiver,
+		archiveMonitor: c.archiveMonitor,
+		server:         c.server,
+		sessions:       c.sessions,
+		selfChecks:     c.selfChecks,
+		installation:   newInstallation(b),
 	}
 	c.observer.subscriptions = &subscriptionKeeper{base: b, sessions: c.sessions}
 	c.fitness = &fitnessChecks{
@@ -245,13 +242,12 @@ func assemble(cfg Config, lock *os.File) *Controller {
 		tested:   map[string]int{},
 		unopened: map[string]string{},
 	}
-	c.server.background = []*task.Task{
-		&c.promoter.checkpoints,
-		&c.slots.logical.work,
-		&c.consumers.work,
-		&c.archiveQueue.work,
-		&c.timelines.work,
-		&c.observer.subscriptions.work,
+	c.server.background = []func(){
+		c.promoter.checkpoints.End,
+		c.slots.logical.work.End,
+		c.consumers.work.End,
+		c.archiveMonitor.End,
+		c.observer.subscriptions.work.End,
 	}
 	return c
 }
@@ -296,7 +292,7 @@ func New(config Config) (*Controller, error) {
 		return nil, errors.Join(err, c.Close())
 	}
 	if c.server.running() != nil { // An earlier release has started the server without the script.
-		if err := c.archiver.writeScript(); err != nil {
+		if err := c.archiver.WriteScript(); err != nil {
 			c.log.Warn("could not write the archive script", "error", err.Error())
 		}
 	}
@@ -418,14 +414,10 @@ func (c *Controller) Close() error {
 	c.sessions.maintenance.close()
 	c.sessions.probes.put(nil)
 	c.peers.Close()
-	c.promoter.checkpoints.End()
+	c.server.stopBackgroundTasks()
 	c.launcher.zeroFill.End()
-	c.slots.logical.work.End()
-	c.consumers.work.End()
-	c.archiveQueue.work.End()
-	c.timelines.work.End()
-	c.observer.subscriptions.work.End()
 	c.tasks.Wait()
+	c.archiver.Wait()
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/restore"
 )
 
 // CheckSettings is the validation that Reconfigure performs first.
@@ -53,13 +54,13 @@ func (c *Controller) WriteDataFile(name string, content []byte) error {
 // LimitRestore shortens the searches, the timeout and the retries of a restore. Zero selects the default.
 func LimitRestore(lookahead uint16, timeout, retryTime time.Duration) func(*Config) {
 	return func(cfg *Config) {
-		cfg.restoreLimits = restoreLimits{lookahead: lookahead, timeout: timeout, retryTime: retryTime}
+		cfg.restoreLimits = restore.Limits{Lookahead: lookahead, Timeout: timeout, RetryTime: retryTime}
 	}
 }
 
 // CheckArchiveQueue runs the check that Status starts while a file is waiting to be archived.
 func (c *Controller) CheckArchiveQueue(ctx context.Context) error {
-	_, err := c.archiveQueue.check(ctx, 1)
+	_, err := c.archiveMonitor.CheckQueue(ctx, 1)
 	return err
 }
 
@@ -103,10 +104,4 @@ func (c *Controller) LowLimitsWith(limits map[string]int) []string {
 	var server postmaster
 	server.noteLimits(limits)
 	return c.server.lowLimits(&server)
-}
-
-// OwnHistoryWait returns the wait of the running primary before it checks the timelines in the archive.
-func (c *Controller) OwnHistoryWait(timeline pg.Timeline) func(context.Context) error {
-	task := timelineTask{server: c.server.running(), timeline: timeline}
-	return func(ctx context.Context) error { return c.timelines.awaitOwnHistory(ctx, task) }
 }

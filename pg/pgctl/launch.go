@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
@@ -28,7 +29,7 @@ type launcher struct {
 	opLock    *opLock
 	settings  *settingsRecord
 	config    *configuration
-	archiver  *archiver
+	archiver  *archive.Archiver
 	server    *server
 	sessions  *sessions
 	data      *data
@@ -225,13 +226,13 @@ func (l *launcher) launch(ctx context.Context, edit func(*conf.State), lease pg.
 	if _, err := l.data.removePlaceholders(); err != nil {
 		return err
 	}
-	if err := l.removeScratch(); err != nil {
+	if err := l.archiver.Shell().RemoveScratch(); err != nil {
 		l.log.Warn("could not remove WAL that was fetched from the archive", "error", err.Error())
 	}
 	if err := l.data.repairWAL(); err != nil {
 		return err
 	}
-	if err := l.archiver.forbidArchiving(); err != nil {
+	if err := l.archiver.Forbid(); err != nil {
 		return err
 	}
 	if err := l.data.placeSignal(lease == nil); err != nil {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/pitr"
@@ -81,7 +82,7 @@ func (c *Controller) TakeOver(ctx context.Context, configFile string) error {
 func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 	return c.opLock.run(ctx, "start PostgreSQL as a standby", func(ctx context.Context) error {
 		if served, err := c.servedAsPrimary(); err == nil && served {
-			c.archiver.noteFormerPrimary()
+			c.archiver.NoteFormerPrimary()
 		}
 		if err := c.launcher.startStandby(ctx, up); err != nil {
 			return fmt.Errorf("could not start PostgreSQL as a standby of %s: %w", up.Address(), err)
@@ -173,7 +174,7 @@ func (c *Controller) moveDeadline(ctx context.Context, left func() time.Duration
 		return remaining
 	})
 	if err == nil && set {
-		err = c.archiver.archiveDeadline(remaining)
+		err = c.archiver.SetDeadline(remaining)
 	}
 	if err != nil {
 		return fmt.Errorf("could not set write deadline: %w", err)
@@ -460,12 +461,31 @@ func (c *Controller) Warnings(ctx context.Context) ([]pg.Warning, error) {
 	if c.server.running() == nil {
 		return nil, nil
 	}
-	warnings, err := c.slots.warnings(ctx)
+	warnings, err := c.serverWarnings(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("could not check for maintenance warnings: %w", err)
 	}
 	alongside, inside, _ := c.swap.Retained() // an inaccessible tablespace must not hide the other warnings
 	return append(warnings, retainedWarnings(alongside, inside)...), nil
+}
+
+// serverWarnings returns the warnings about a running server and its archive.
+func (c *Controller) serverWarnings(ctx context.Context) ([]pg.Warning, error) {
+	var found maintenanceState
+	err := c.sessions.with(ctx, &c.sessions.maintenance, func(session *client.Session) (err error) {
+		found, err = inspectMaintenance(ctx, session)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var warnings []pg.Warning
+	if !found.Standby && c.archiver.Enabled() {
+		if warnings, err = c.archiveMonitor.Warnings(found.Segment); err != nil {
+			return nil, err
+		}
+	}
+	return append(warnings, found.Warnings(c.clock.Now())...), nil
 }
 
 // Reconfigure replaces the user's parameters and pg_hba.conf rules. A running server reloads them
@@ -543,7 +563,7 @@ func (c *Controller) Supports(feature pg.Feature) bool {
 	case pg.FeatureNoGuard:
 		return c.cfg.NoGuard
 	case pg.FeatureCatchUp:
-		return c.archiving.Load().RestoreCommand != ""
+		return c.archiver.Settings().RestoreCommand != ""
 	case pg.FeatureSuspend, pg.FeatureProbe, pg.FeatureStoppedPosition, pg.FeatureCheckStream,
 		pg.FeatureRewindBeside, pg.FeatureCopyProgress, pg.FeatureAccess, pg.FeatureFitness:
 		return true

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
 
@@ -24,7 +25,7 @@ type promoter struct {
 	opLock      *opLock
 	settings    *settingsRecord
 	config      *configuration
-	archiver    *archiver
+	archiver    *archive.Archiver
 	server      *server
 	sessions    *sessions
 	data        *data
@@ -75,7 +76,7 @@ func (p *promoter) promote(ctx context.Context, lease pg.Warrant, next pg.Timeli
 	if err := p.removeUnreachedHistories(ctx, held, next); err != nil {
 		return pg.Promotion{}, err
 	}
-	if err := p.archiver.forbidArchiving(); err != nil {
+	if err := p.archiver.Forbid(); err != nil {
 		return pg.Promotion{}, err
 	}
 	if err := p.excludeClients(ctx, held, kept); err != nil {
@@ -353,12 +354,12 @@ func (p *promoter) finishPromotion(next pg.Timeline, kept pg.Position) (pg.Promo
 	if err := p.data.placeholderFile().Remove(); err != nil {
 		return pg.Promotion{}, err
 	}
-	if err := p.archiver.resendArchive(next, history); err != nil {
+	if err := p.archiver.Resend(next, history); err != nil {
 		return pg.Promotion{}, err
 	}
 	promotion.GateOpen = p.settings.current().GateOpen
-	if server := p.server.running(); server != nil && promotion.GateOpen && p.archiving.Load().Command != "" {
-		if err := p.archiver.permitPrimary(p.server.serving); err != nil {
+	if server := p.server.running(); server != nil && promotion.GateOpen && p.archiver.Enabled() {
+		if err := p.archiver.Permit(p.server.serving); err != nil {
 			return pg.Promotion{}, err
 		}
 		if err := p.config.reload(server); err != nil { // the reload wakes the archiver

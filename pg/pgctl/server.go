@@ -23,7 +23,7 @@ import (
 	"github.com/pghad/pghad/internal/priority"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/task"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 )
 
 // server tracks the processes of the PostgreSQL server on the data directory: the running
@@ -31,9 +31,9 @@ import (
 type server struct {
 	*base
 	settings   *settingsRecord
-	archiver   *archiver
+	archiver   *archive.Archiver
 	runner     process.Runner // starts and adopts the postmaster
-	background []*task.Task   // tasks that use the server and are canceled before it stops
+	background []func()       // each ends a task that uses the server
 	// needsMessages is true if the next start must explain a failure; see diagnosticOptions.
 	needsMessages atomic.Bool
 
@@ -395,41 +395,13 @@ func (p *server) signalStop(mode pg.StopMode) error {
 		return nil
 	}
 	if mode == pg.StopFast {
-		p.archiver.forbidArchivingQuickly()
-		p.endArchiving(server)
+		p.archiver.BeginShutdown(server.pid, server.gone)
 	}
 	err := p.cfg.effects.Run("stop "+string(mode), func() error { return server.Stop(mode) })
 	if server.hasExited() {
 		return nil // its handle is closed
 	}
 	return err
-}
-
-// archiveStopTimeout is how long an archive command may delay a shutdown.
-const archiveStopTimeout = 500 * time.Millisecond
-
-// endArchiving terminates any archive command that delays a shutdown, such as one that hangs. The
-// WAL file remains unarchived, and the next primary archives it.
-func (p *server) endArchiving(server *postmaster) {
-	if p.archiving.Load().Command == "" {
-		return
-	}
-	p.tasks.Go(func() {
-		for {
-			timer := p.clock.Timer(archiveStopTimeout)
-			select {
-			case <-server.gone:
-			case <-p.lifetime.Done():
-			case <-timer.C:
-				if process.EndArchiving(server.pid) {
-					p.log.Warn("terminating archive command that is delaying the shutdown", "after", archiveStopTimeout, "command", p.archiving.Load().Command)
-				}
-				continue
-			}
-			timer.Stop()
-			return
-		}
-	})
 }
 
 // stop stops the server and waits for its processes to exit. The caller must hold the operation
@@ -463,8 +435,8 @@ func (p *server) stop(ctx context.Context, mode pg.StopMode) error {
 // stopBackgroundTasks cancels the background tasks that use the server, because they would delay
 // its shutdown.
 func (p *server) stopBackgroundTasks() {
-	for _, work := range p.background {
-		work.End()
+	for _, end := range p.background {
+		end()
 	}
 }
 

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 	"github.com/pghad/pghad/pg/pgctl/internal/slots"
 	"github.com/pghad/pghad/pg/pgctl/internal/task"
 )
@@ -18,21 +18,19 @@ import (
 // slotKeeper maintains the replication slots that the cluster requests.
 type slotKeeper struct {
 	*base
-	archiver  *archiver
-	timelines *timelineKeeper
-	server    *server
-	sessions  *sessions
-	keeper    slots.Manager
-	logical   logicalSlots
+	archiver *archive.Archiver
+	server   *server
+	sessions *sessions
+	keeper   slots.Manager
+	logical  logicalSlots
 }
 
-func newSlotKeeper(b *base, archiver *archiver, timelines *timelineKeeper, server *server, sessions *sessions) *slotKeeper {
+func newSlotKeeper(b *base, archiver *archive.Archiver, server *server, sessions *sessions) *slotKeeper {
 	return &slotKeeper{
-		base:      b,
-		archiver:  archiver,
-		timelines: timelines,
-		server:    server,
-		sessions:  sessions,
+		base:     b,
+		archiver: archiver,
+		server:   server,
+		sessions: sessions,
 		keeper: slots.Manager{
 			Log:       b.log,
 			Clock:     b.clock,
@@ -48,30 +46,13 @@ func (k *slotKeeper) ensureSlots(ctx context.Context, asked []pg.Slot) error {
 	if _, err := k.server.requireRunning(); err != nil {
 		return err
 	}
-	asked, err := k.archiver.withSlot(asked)
+	asked, err := k.archiver.WithSlot(asked)
 	if err != nil {
 		return err
 	}
 	return k.sessions.with(ctx, &k.sessions.maintenance, func(session *client.Session) error {
 		missing, err := k.keeper.Ensure(ctx, session, asked)
 		return errors.Join(err, k.ensureLogical(missing))
-	})
-}
-
-// warnings returns the maintenance warnings for the server; see Controller.Warnings.
-func (k *slotKeeper) warnings(ctx context.Context) (warnings []pg.Warning, _ error) {
-	return warnings, k.sessions.with(ctx, &k.sessions.maintenance, func(session *client.Session) error {
-		found, err := inspectMaintenance(ctx, session)
-		if err != nil {
-			return err
-		}
-		warnings = found.Warnings(k.clock.Now())
-		if found.Standby || k.archiving.Load().Command == "" {
-			return nil
-		}
-		archive, err := archiveWarnings(k.cfg.DataDir, k.clock.Now(), found.Segment, k.archiver.gapFile())
-		warnings = slices.Concat(archive, k.timelines.warnings(), warnings)
-		return err
 	})
 }
 

@@ -22,6 +22,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/archive"
 )
 
 // observer reports the status of the server.
@@ -29,9 +30,8 @@ type observer struct {
 	*base
 	settings       *settingsRecord
 	config         *configuration
-	archiver       *archiver
-	archiveQueue   *archiveQueue
-	timelines      *timelineKeeper
+	archiver       *archive.Archiver
+	archiveMonitor *archive.Monitor
 	subscriptions  *subscriptionKeeper
 	server         *server
 	sessions       *sessions
@@ -266,11 +266,13 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		status.WritesRefused = cmp.Or(o.selfChecks.lastRefusal(o.server.running()), row.Ages.refusal(row.Version))
 		status.Timeline, err = datadir.ParseHexTimeline(row.File[:min(8, len(row.File))])
 		status.Lineage = datadir.LineageOf(o.dataPath("pg_wal"), status.Timeline)
-		status.ArchiveProblem = o.archiveQueue.observe(status.Timeline)
-		o.timelines.observe(o.server.running(), status.Timeline)
+		status.ArchiveProblem = o.archiveMonitor.ObserveQueue(status.Timeline)
+		if server := o.server.running(); server != nil { // It may have exited since the query.
+			o.archiveMonitor.ObserveTimeline(server.gone, status.Timeline)
+		}
 		o.subscriptions.observe(row.Logical)
 		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {
-			if from := o.archiver.noteUnarchived(row.Segment, status.Lineage.Begin(status.Timeline), status.Flushed); from > 0 {
+			if from := o.archiver.NoteUnarchived(row.Segment, status.Lineage.Begin(status.Timeline), status.Flushed); from > 0 {
 				status.SlotsFrom[pg.ArchiveSlot] = from
 			}
 		}

@@ -10,8 +10,6 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/client"
-	"github.com/pghad/pghad/internal/postgres/datadir"
-	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 )
@@ -20,9 +18,6 @@ const (
 	// retainedWALThreshold is the amount of WAL retained by an inactive slot that triggers a
 	// warning.
 	retainedWALThreshold = 256 << 20
-	// archiveDelayThreshold is how long a WAL file may wait for archiving before it triggers a
-	// warning.
-	archiveDelayThreshold = 5 * time.Minute
 	// preparedAgeThreshold is the age at which a prepared transaction triggers a warning.
 	preparedAgeThreshold = time.Hour
 )
@@ -163,26 +158,6 @@ func (s maintenanceState) Warnings(now time.Time) (warnings []pg.Warning) {
 // minVersionStandbyDecoding is the first PostgreSQL version that supports logical slots on a
 // standby.
 const minVersionStandbyDecoding = 160000
-
-// archiveWarnings returns warnings about a primary's WAL archive. gapFile records the gap, if any, that was
-// found at promotion. It is removed once a later base backup exists.
-func archiveWarnings(dataDir string, now time.Time, segment uint64, gapFile host.StateFile[datadir.Gap]) (warnings []pg.Warning, err error) {
-	gap, found, err := gapFile.Read()
-	switch {
-	case err != nil:
-		return nil, err
-	case found && datadir.BackedUp(dataDir, gap.To, segment):
-		err = gapFile.Remove()
-	case found:
-		warnings = append(warnings, warn.ArchiveGap.Newf("%s", gap))
-	}
-	if since := datadir.WaitingSince(dataDir); !since.IsZero() && now.Sub(since) >= archiveDelayThreshold {
-		warnings = append(warnings, warn.Archive.Newf("WAL archiving is falling behind: the oldest file has been waiting since %s. "+
-			"Check the PostgreSQL log for archive command errors; unarchived WAL fills the disk and is not available for point-in-time recovery",
-			since.UTC().Format(time.RFC3339)))
-	}
-	return warnings, err
-}
 
 // retainedWarnings returns a warning about the directories that Retain has kept, if there are any.
 func retainedWarnings(alongside, inside []string) []pg.Warning {

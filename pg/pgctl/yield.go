@@ -37,8 +37,9 @@ func (y *yielder) yield(ctx context.Context, to string) (pg.Position, error) {
 		return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 	}
 	// A switchover does not wait, because clients are on hold and the target archives the file again.
-	if to == "" {
-		if err := y.awaitArchiveCommand(ctx, server); err != nil {
+	// With client access closed, there is no permit, and a failed wait must not grant one.
+	if to == "" && y.server.settings.current().GateOpen {
+		if err := y.server.archiver.AwaitCommand(ctx, server.pid, y.server.serving); err != nil {
 			return pg.Position{}, fmt.Errorf("%w: %w", pg.ErrNotStopped, err)
 		}
 	}
@@ -51,28 +52,6 @@ func (y *yielder) yield(ctx context.Context, to string) (pg.Position, error) {
 	}
 	y.log.Info("PostgreSQL shut down cleanly", "to", to, "end", end.String())
 	return end, nil
-}
-
-// archiveCommandGrace is how long a planned stop waits for an archive command that is running.
-const archiveCommandGrace = 5 * time.Second
-
-// awaitArchiveCommand revokes the archive permit, and lets a running command finish while the server
-// still serves clients. The shutdown would terminate the command, which may leave an incomplete file
-// in the archive. After an error, the server continues to archive.
-func (y *yielder) awaitArchiveCommand(ctx context.Context, server *postmaster) error {
-	// With client access closed, the error path below must not grant a permit.
-	if y.archiving.Load().Command == "" || !y.server.settings.current().GateOpen {
-		return nil
-	}
-	archiver := y.server.archiver
-	archiver.forbidArchivingQuickly()
-	start := y.clock.Now()
-	for len(process.ArchiveCommand(server.pid)) > 0 && y.clock.Since(start) < archiveCommandGrace {
-		if err := timectx.Sleep(ctx, y.clock, 50*time.Millisecond); err != nil {
-			return errors.Join(err, archiver.permitPrimary(y.server.serving))
-		}
-	}
-	return nil
 }
 
 // yieldRun is the state of one Yield call.

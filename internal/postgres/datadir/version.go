@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -51,4 +52,21 @@ func RestoredMajor(dataDir string) string {
 		return string(found[1])
 	}
 	return ""
+}
+
+// CheckVersion returns an error if the data and the binaries have different major versions. The version
+// of the binaries is given as server_version_num.
+func CheckVersion(dir, binDir string, version int) error {
+	major, err := Major(dir)
+	if err != nil {
+		return err
+	}
+	if want := strconv.Itoa(version / 10000); major != want {
+		return &pg.FaultError{
+			Kind: pg.ErrUnsupported, Path: dir,
+			Err:    fmt.Errorf("data is from PostgreSQL %s, but the binaries in %s are version %s", major, binDir, want),
+			Remedy: "install version " + major + " and make sure that Config.BinDir selects it, or upgrade the data",
+		}
+	}
+	return nil
 }

@@ -14,7 +14,9 @@ import (
 
 	"github.com/benbjohnson/clock"
 
+	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/pg"
 )
 
 // Reader reads an archive, and reports a file as missing only with evidence that the archive was
@@ -306,4 +308,19 @@ func (r *Reader) progress() uint64 {
 		}
 	}
 	return sum
+}
+
+// FilesNear returns files that an archive probably has if it belongs to a server whose WAL extends
+// from a start position to an end position.
+func FilesNear(geometry wal.Geometry, start pg.Position, end pg.LSN) (names []string) {
+	size := pg.LSN(geometry.Segment)
+	for _, at := range []pg.LSN{start.LSN, end, end + size, start.LSN - min(start.LSN, size)} {
+		if name := geometry.FileName(start.Timeline, at); !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if start.Timeline > 1 {
+		names = append(names, wal.HistoryName(start.Timeline))
+	}
+	return names
 }

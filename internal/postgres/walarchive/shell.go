@@ -10,8 +10,10 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
+	"github.com/pghad/pghad/pg"
 )
 
 // ErrDeclined indicates an ordinary failure of an archive or restore command. A restore command
@@ -128,6 +130,20 @@ func (s Shell) WithScratch(use func(dir string) error) error {
 		return err
 	}
 	return use(filepath.Join(filepath.Dir(ScratchPrefix), filepath.Base(path)))
+}
+
+// RemoveScratch removes all directories with ScratchPrefix, which a killed process may have left behind.
+func (s Shell) RemoveScratch() error {
+	dirs, err := filepath.Glob(datadir.EscapeGlob(filepath.Join(s.DataDir, ScratchPrefix)) + "*")
+	for _, dir := range dirs {
+		err = errors.Join(err, s.User.RemoveAll(dir))
+	}
+	return err
+}
+
+// Fault returns the error for an archive that does not deliver the right WAL.
+func (s Shell) Fault(err error, remedy string) error {
+	return &pg.FaultError{Kind: pg.ErrRestoreCommand, Path: s.DataDir, Err: err, Remedy: remedy}
 }
 
 // Destination returns the path that PostgreSQL would restore a file to, but in the given directory.

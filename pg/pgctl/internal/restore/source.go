@@ -1,4 +1,4 @@
-package pgctl
+package restore
 
 import (
 	"cmp"
@@ -11,68 +11,50 @@ import (
 
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/internal/postgres/pitr"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/postgres/walarchive"
-	"github.com/pghad/pghad/pg"
 )
 
-// restoreRetryTime is how long a restore retries a request that the archive does not answer.
-const restoreRetryTime = time.Minute
+// retryTime is how long a restore retries a request that the archive does not answer.
+const retryTime = time.Minute
 
-// restoreLimits lets tests shorten a restore. Zero values select the defaults.
-type restoreLimits struct {
-	lookahead          uint16 // the number of files that each search requests in advance
-	timeout, retryTime time.Duration
-}
-
-// recoverySource provides WAL and history files to a restore, both for its own searches and for the
+// source provides WAL and history files to a restore, both for its own searches and for the
 // recovering server. It takes a file from the archive, or else from a fallback directory.
 //
 // The fallback is used only once the archive is verified to lack the file. A local copy may be
 // incomplete, or may belong to a timeline that was abandoned.
-type recoverySource struct {
-	*base
-	archive  *walarchive.Reader // nil without a restore command
-	fallback []string
+type source struct {
+	*Restore
+	archive *walarchive.Reader // nil without a restore command
 }
 
-func (f *bootstrapper) newRecoverySource(backup pitr.Backup, restored wal.Backup) (*recoverySource, error) {
-	s := &recoverySource{base: f.base, fallback: backup.FallbackWALDirs}
-	if backup.RestoreCommand == "" {
+func (r *Restore) newSource(restored wal.Backup) (*source, error) {
+	s := &source{Restore: r}
+	if r.Backup.RestoreCommand == "" {
 		return s, nil
 	}
-	end, err := datadir.End(f.dataPath("pg_wal"), restored.Geometry, restored.Start.LSN)
+	end, err := datadir.End(r.dataPath("pg_wal"), restored.Geometry, restored.Start.LSN)
 	if err != nil {
 		return nil, err
 	}
-	s.archive = f.newArchiveReader(backup.RestoreCommand, filesNear(restored.Geometry, restored.Start, end))
-	s.archive.Timeout = cmp.Or(f.cfg.restoreLimits.timeout, s.archive.Timeout)
-	s.archive.RetryTime = cmp.Or(f.cfg.restoreLimits.retryTime, restoreRetryTime)
+	s.archive = &walarchive.Reader{
+		Shell:     r.Shell,
+		Command:   r.Backup.RestoreCommand,
+		Expected:  walarchive.FilesNear(restored.Geometry, restored.Start, end),
+		Clock:     r.Clock,
+		Timeout:   cmp.Or(r.Limits.Timeout, process.FileCommandTimeout),
+		RetryTime: cmp.Or(r.Limits.RetryTime, retryTime),
+	}
 	s.archive.OnRetry = func(err error) {
-		f.log.Warn("could not read the WAL archive; retrying", "error", err.Error())
-		backup.Reportf("warning: %v; retrying for up to %s", err, s.archive.RetryTime)
+		r.Logger.Warn("could not read the WAL archive; retrying", "error", err.Error())
+		r.Backup.Reportf("warning: %v; retrying for up to %s", err, s.archive.RetryTime)
 	}
 	return s, nil
 }
 
-// filesNear returns files that an archive probably has if it belongs to a server whose WAL extends
-// from a start position to an end position.
-func filesNear(geometry wal.Geometry, start pg.Position, end pg.LSN) (names []string) {
-	size := pg.LSN(geometry.Segment)
-	for _, at := range []pg.LSN{start.LSN, end, end + size, start.LSN - min(start.LSN, size)} {
-		if name := geometry.FileName(start.Timeline, at); !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	if start.Timeline > 1 {
-		names = append(names, wal.HistoryName(start.Timeline))
-	}
-	return names
-}
-
 // unverified explains an error of the archive reader to the operator.
-func (s *recoverySource) unverified(ctx context.Context, err error) error {
+func (s *source) unverified(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return err
 	}
@@ -80,11 +62,11 @@ func (s *recoverySource) unverified(ctx context.Context, err error) error {
 	if !s.archive.HasAnswered() {
 		remedy += "; only if the archive never had WAL for this backup, restore without the restore command (pghad restore --without-archive)"
 	}
-	return s.archiveFault(err, remedy)
+	return s.Shell.Fault(err, remedy)
 }
 
 // fetch implements walarchive.FetchFunc. It ignores pg_wal, which the server searches by itself.
-func (s *recoverySource) fetch(ctx context.Context, name, destination string) (bool, error) {
+func (s *source) fetch(ctx context.Context, name, destination string) (bool, error) {
 	if s.archive != nil {
 		found, err := s.archive.Fetch(ctx, name, destination)
 		if err != nil {
@@ -94,7 +76,7 @@ func (s *recoverySource) fetch(ctx context.Context, name, destination string) (b
 			return true, nil
 		}
 	}
-	path, err := findFile(s.fallback, name)
+	path, err := findFile(s.Backup.FallbackWALDirs, name)
 	if err != nil || path == "" {
 		return false, err
 	}
@@ -102,11 +84,11 @@ func (s *recoverySource) fetch(ctx context.Context, name, destination string) (b
 	if err != nil {
 		return false, err
 	}
-	return true, s.cfg.account.WriteFile(s.dataPath(destination), content)
+	return true, s.Shell.User.WriteFile(s.dataPath(destination), content)
 }
 
 // read returns a file the way recovery finds it, or nil if it does not exist.
-func (s *recoverySource) read(ctx context.Context, name string) ([]byte, error) {
+func (s *source) read(ctx context.Context, name string) ([]byte, error) {
 	destination := walarchive.Destination("pg_wal", name)
 	defer host.RemoveIfExists(s.dataPath(destination)) //nolint:errcheck // the next request removes it too
 	found, err := s.fetch(ctx, name, destination)
@@ -124,13 +106,13 @@ func (s *recoverySource) read(ctx context.Context, name string) ([]byte, error) 
 }
 
 // missing returns the files for which read would return nil.
-func (s *recoverySource) missing(ctx context.Context, names []string) (missing []string, err error) {
+func (s *source) missing(ctx context.Context, names []string) (missing []string, err error) {
 	if s.archive != nil {
 		if names, err = s.archive.Missing(ctx, names); err != nil {
 			return nil, s.unverified(ctx, err)
 		}
 	}
-	local := append(slices.Clone(s.fallback), s.dataPath("pg_wal"))
+	local := append(slices.Clone(s.Backup.FallbackWALDirs), s.dataPath("pg_wal"))
 	for _, name := range names {
 		path, err := findFile(local, name)
 		if err != nil {

@@ -1,4 +1,4 @@
-package pgctl
+package archive
 
 import (
 	"context"
@@ -15,19 +15,13 @@ import (
 // request may open an SSH connection. It still crosses the 16 IDs that an earlier forced failover skips.
 const surveyTimelines, surveySegments = 20, 2
 
-// SurveyArchive implements servercheck.Inspector.
-func (i inspector) SurveyArchive(ctx context.Context, position pg.Position) (survey servercheck.ArchiveSurvey, _ error) {
-	c, err := i.config.forCheck()
-	if err != nil {
-		return survey, err
-	}
-	defer c.end()
-	local, err := datadir.ReadBackup(c.cfg.DataDir)
+// Survey searches the archive for WAL and timelines after a position of the local data.
+func (a *Archiver) Survey(ctx context.Context, position pg.Position) (survey servercheck.ArchiveSurvey, _ error) {
+	local, err := datadir.ReadBackup(a.cfg.DataDir)
 	if err != nil {
 		return survey, fmt.Errorf("could not identify the database system: %w", err)
 	}
-	reader := c.newArchiveReader(i.config.Archive.RestoreCommand, filesNear(local.Geometry, position, position.LSN))
-	reader.RetryTime = checkRetryTime
+	reader := a.newReader(walarchive.FilesNear(local.Geometry, position, position.LSN), checkRetryTime)
 	start := wal.Backup{Checkpoint: position, Geometry: local.Geometry, System: local.System}
 	archive, err := wal.OpenArchive(start, 0, wal.Source{
 		TimelineSearch: surveyTimelines,
