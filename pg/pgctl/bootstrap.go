@@ -5,14 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
-	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
-	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/peer"
@@ -168,67 +165,4 @@ func (f *bootstrapper) keepFormer(configFile string) error {
 		}
 	}
 	return f.files.KeepFormer(configFile, others...)
-}
-
-// CheckInit implements servercheck.Inspector.
-func (i inspector) CheckInit() error {
-	c, err := i.config.forCheck()
-	if err != nil {
-		return err
-	}
-	defer c.end()
-	if err := c.server.requireProtections(c.lifetime, false); err != nil {
-		return err
-	}
-	return withTempDir("test initdb arguments", func(dir string) error {
-		// initdb checks that the directory is empty after it has validated its arguments and before
-		// it writes anything.
-		full := filepath.Join(dir, "full")
-		if err := c.cfg.account.MakeDir(full, 0o700); err != nil {
-			return err
-		}
-		if err := c.cfg.account.WriteFile(filepath.Join(full, "file"), nil); err != nil {
-			return err
-		}
-		_, err := c.programs.Run(c.lifetime, "", "initdb", c.bootstrapper.initArgs(c.lifetime, full)...)
-		failed, ok := errors.AsType[*process.ToolError](err)
-		if !ok || strings.Contains(failed.Output, "exists but is not empty") {
-			return nil
-		}
-		return &pg.FaultError{
-			Kind:   pg.ErrParameter,
-			Path:   c.cfg.BinDir,
-			Err:    errors.New(initdbErrorMessage(failed.Output)),
-			Remedy: "correct Config.InitArgs",
-		}
-	})
-}
-
-// initdbErrorMessage extracts initdb's error message from its output, without the program name.
-func initdbErrorMessage(output string) string {
-	for line := range strings.Lines(output) {
-		if _, said, found := strings.Cut(line, "initdb: "); found {
-			return strings.TrimPrefix(strings.TrimSpace(said), "error: ")
-		}
-	}
-	return process.LastLine(output)
-}
-
-// CheckExisting implements servercheck.Inspector.
-func (i inspector) CheckExisting(configFile string) error {
-	c, err := i.config.forCheck()
-	if err != nil {
-		return err
-	}
-	defer c.end()
-	if err := c.cfg.checkData(); err != nil {
-		return err
-	}
-	if _, err := c.data.checkAdoptable(); err != nil {
-		return fmt.Errorf("could not take over data in %s: %w", c.cfg.DataDir, err)
-	}
-	if _, err := c.files.Former(configFile); err != nil {
-		return err
-	}
-	return c.server.requireProtections(c.lifetime, true)
 }

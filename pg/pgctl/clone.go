@@ -78,7 +78,7 @@ func (c *copier) reuse(ctx context.Context, plan copyPlan) (minRecovery pg.Posit
 	}
 	var err error
 	if len(c.cfg.CloneCommand) > 0 {
-		plan.completeWAL = nil
+		plan.mayBeOld = false
 		plan.sites, err = c.sitesFor(ctx, plan.source)
 	}
 	fill := func(ctx context.Context, plan copyPlan) error {
@@ -107,8 +107,7 @@ type copyPlan struct {
 	systemID string
 	lineage  pg.Lineage  // of the source
 	sites    []swap.Site // starting with the data directory
-	// completeWAL, if set, adds missing WAL once the copy is in place and can still be rolled back.
-	completeWAL func(context.Context) error
+	mayBeOld bool        // the copy may need WAL that the source has removed
 }
 
 // dir returns the directory that receives the copy before it replaces the data directory.
@@ -127,13 +126,7 @@ func (c *copier) plan(ctx context.Context, source pg.Upstream) (copyPlan, error)
 	}
 	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
 	if len(c.cfg.CloneCommand) > 0 {
-		// Unlike pg_basebackup, the command may restore an old backup.
-		plan.completeWAL = func(ctx context.Context) error {
-			if err := c.walFetcher.completeBackup(ctx, source); err != nil {
-				return fmt.Errorf("the restored backup cannot catch up: %w", err)
-			}
-			return nil
-		}
+		plan.mayBeOld = true // Unlike pg_basebackup, the command may restore an old backup.
 		data, err := c.swap.DataSite()
 		plan.sites = []swap.Site{data}
 		return plan, err
@@ -183,19 +176,25 @@ func (c *copier) build(ctx context.Context, plan copyPlan, fill func(context.Con
 	if err := fill(ctx, plan); err != nil {
 		return minRecovery, diagnose.ToolFault(plan.dir(), plan.source.Address(), err)
 	}
-	if err := c.checkCopy(plan); err != nil {
-		return minRecovery, err
-	}
-	if err := c.swap.AddWALSite(&journal); err != nil {
-		return minRecovery, err
-	}
-	if err := c.copyHistories(ctx, plan); err != nil {
-		return minRecovery, err
-	}
-	if minRecovery, err = c.minRecovery(ctx, plan.source); err != nil {
+	if minRecovery, err = c.finishCopy(ctx, plan, &journal); err != nil {
 		return minRecovery, err
 	}
 	return minRecovery, swapIn(journal)
+}
+
+// finishCopy verifies and completes a copy that is still alongside the data. It returns the minimum
+// recovery point.
+func (c *copier) finishCopy(ctx context.Context, plan copyPlan, journal *swap.Journal) (pg.Position, error) {
+	if err := c.checkCopy(plan); err != nil {
+		return pg.Position{}, err
+	}
+	if err := c.swap.AddWALSite(journal); err != nil {
+		return pg.Position{}, err
+	}
+	if err := c.copyHistories(ctx, plan); err != nil {
+		return pg.Position{}, err
+	}
+	return c.minRecovery(ctx, plan.source)
 }
 
 // checkReplaceable returns an error unless the data directory is empty or holds complete or partial
@@ -371,27 +370,36 @@ func (c *copier) copyHistories(ctx context.Context, plan copyPlan) error {
 	})
 }
 
-// putInPlace swaps the finished copy with the old data and advances the journal to the given phase,
-// which determines whether the old data is kept or removed. After an error, the caller must call
-// Repair.
-func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Journal, end string) error {
+// putInPlace replaces the data with a finished base backup. The phase determines whether the old data
+// is kept or removed. After an error, the caller must call Repair.
+func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Journal, phase string) error {
+	if err := c.exchange(ctx, plan, &journal); err != nil {
+		return err
+	}
+	if plan.mayBeOld {
+		if err := c.walFetcher.completeBackup(ctx, plan.source); err != nil {
+			return fmt.Errorf("the restored backup cannot catch up: %w", err)
+		}
+	}
+	return c.commit(journal, phase)
+}
+
+// exchange swaps a finished copy with the old data. Until commit, Repair swaps them back.
+func (c *copier) exchange(ctx context.Context, plan copyPlan, journal *swap.Journal) error {
 	// The WAL is saved only now, so that it cannot take space that the copy needs.
 	forkPoint := func(own pg.Lineage) pg.LSN { return datadir.Fork(own, plan.lineage) }
 	if err := c.walSaver.save(ctx, plan.source, forkPoint); err != nil {
 		return err
 	}
 	c.swap.SaveLogs()
-	if err := c.swap.Exchange(&journal); err != nil {
+	if err := c.swap.Exchange(journal); err != nil {
 		return err
 	}
-	if err := c.configureCopy(); err != nil {
-		return err
-	}
-	if plan.completeWAL != nil {
-		if err := plan.completeWAL(ctx); err != nil {
-			return err
-		}
-	}
+	return c.configureCopy()
+}
+
+// commit makes an exchanged copy the node's data, by advancing the journal to the given phase.
+func (c *copier) commit(journal swap.Journal, phase string) error {
 	control, err := datadir.ReadControl(c.cfg.DataDir)
 	if err != nil {
 		return err
@@ -399,7 +407,7 @@ func (c *copier) putInPlace(ctx context.Context, plan copyPlan, journal swap.Jou
 	if err := c.data.recordSystemID(control.SystemID()); err != nil {
 		return err
 	}
-	journal.Phase = end
+	journal.Phase = phase
 	return c.swap.JournalFile().Write(journal)
 }
 

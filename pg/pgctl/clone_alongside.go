@@ -8,18 +8,9 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// besideCloner clones another server alongside the existing data, and retains the old data until
-// the caller decides which of the two to keep.
-type besideCloner struct {
-	*base
-	server   *server
-	launcher *launcher
-	data     *data
-	swap     *swap.Directory
-	copier   *copier
-}
-
-func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
+// cloneBeside clones another server alongside the existing data, and retains the old data until the
+// caller decides which of the two to keep.
+func (c *copier) cloneBeside(ctx context.Context, source pg.Upstream) (minRecovery pg.Position, err error) {
 	if err := c.swap.MustKeepNothing(); err != nil {
 		return minRecovery, err
 	}
@@ -43,26 +34,26 @@ func (c *besideCloner) cloneBeside(ctx context.Context, source pg.Upstream) (min
 	if err := c.data.checkNotInterrupted(); err != nil {
 		return minRecovery, err
 	}
-	plan, err := c.copier.plan(ctx, source)
+	plan, err := c.plan(ctx, source)
 	if err != nil {
 		return minRecovery, err
 	}
-	if err := c.copier.checkSpace(ctx, plan); err != nil {
+	if err := c.checkSpace(ctx, plan); err != nil {
 		return minRecovery, err
 	}
-	return c.copier.replace(ctx, plan, func(journal swap.Journal) error {
+	return c.replace(ctx, plan, func(journal swap.Journal) error {
 		if !journal.HadData {
 			return errors.New("there is no existing data to retain; use a regular clone")
 		}
 		if err := c.stopForCopy(ctx); err != nil {
 			return err
 		}
-		return c.copier.putInPlace(ctx, plan, journal, swap.Keeping)
+		return c.putInPlace(ctx, plan, journal, swap.Keeping)
 	})
 }
 
 // stopForCopy stops the standby whose data is about to be replaced.
-func (c *besideCloner) stopForCopy(ctx context.Context) error {
+func (c *copier) stopForCopy(ctx context.Context) error {
 	server, err := c.server.adopt()
 	if err != nil {
 		return err
@@ -73,7 +64,7 @@ func (c *besideCloner) stopForCopy(ctx context.Context) error {
 	return c.server.stopWithin(ctx, c.cfg.timeouts.Reload)
 }
 
-func (c *besideCloner) takeBack(ctx context.Context) error {
+func (c *copier) takeBack(ctx context.Context) error {
 	journal, found, err := c.swap.JournalFile().Read()
 	if err != nil || !found {
 		return err
@@ -103,7 +94,7 @@ func (c *besideCloner) takeBack(ctx context.Context) error {
 	return c.swap.DropOwnFiles()
 }
 
-func (c *besideCloner) giveUp() error {
+func (c *copier) giveUp() error {
 	journal, found, err := c.swap.JournalFile().Read()
 	if err == nil && found && journal.Phase == swap.Keeping {
 		journal.Phase = swap.Removing

@@ -495,12 +495,6 @@ func (cfg *Config) tls() client.TLS {
 	return client.TLS{Mode: cfg.SSLMode, RootCert: cfg.SSLRootCert, Cert: cfg.SSLCert, Key: cfg.SSLKey}
 }
 
-// programs returns the runner for tools that operate on the data directory. The lock argument is
-// the controller's lock file, or nil.
-func (cfg *Config) programs(lock *os.File) process.Programs {
-	return process.Programs{BinDir: cfg.BinDir, User: cfg.account, Lock: lock, Effects: cfg.effects}
-}
-
 // signalFile returns the path of standby.signal.
 func (cfg *Config) signalFile() string { return filepath.Join(cfg.DataDir, datadir.SignalFile) }
 

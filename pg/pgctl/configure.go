@@ -7,19 +7,17 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
-	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/archive"
+	"github.com/pghad/pghad/pg/pgctl/internal/fitness"
 )
 
 // configuration applies settings to the server and verifies that they have taken effect.
@@ -139,27 +137,11 @@ func (c *configuration) rejected(ctx context.Context) error {
 	ctx, cancel := c.withStatementTimeout(ctx, "check for rejected settings")
 	defer cancel()
 	file := c.dataPath(conf.MainFile)
-	complaints, _ := c.parseFiles(ctx, file) // The caller already has an error to report.
+	complaints, _ := c.trials.ParseFiles(ctx, c.cfg.DataDir, file) // The caller already has an error to report.
 	if len(complaints) == 0 {
 		return nil
 	}
-	return &pg.FaultError{Kind: pg.ErrParameter, Path: file, Err: errors.New(summarize(complaints)), Remedy: "correct the setting in that file or in Config.Parameters"}
-}
-
-// parseFiles has PostgreSQL read the configuration files as it does at a start. It returns the errors
-// if PostgreSQL refuses the files.
-func (c *configuration) parseFiles(ctx context.Context, mainFile string) ([]string, error) {
-	ctx, cancel := context.WithTimeout(ctx, trialTimeout)
-	defer cancel()
-	output, err := c.programs.Run(ctx, "", "postgres", "-C", "server_version", "-D", c.cfg.DataDir, "--config_file="+mainFile,
-		"--log_destination=stderr", "--log_min_messages=warning", "--log_error_verbosity=default", "--lc_messages=C")
-	if _, refused := errors.AsType[*process.ToolError](err); !refused {
-		return nil, err
-	}
-	if complaints := diagnose.Complaints(output); len(complaints) > 0 {
-		return complaints, nil
-	}
-	return []string{cmp.Or(process.LastLine(output), err.Error())}, nil
+	return &pg.FaultError{Kind: pg.ErrParameter, Path: file, Err: errors.New(diagnose.Summarize(complaints)), Remedy: "correct the setting in that file or in Config.Parameters"}
 }
 
 // showsRevision returns nil if a new session shows the wanted revision, the upstream and
@@ -262,7 +244,7 @@ func (c *configuration) invalidHBARules(ctx context.Context) (string, error) {
 	defer cancel()
 	var rules string
 	err := c.sessions.withProbe(ctx, "check pg_hba.conf", func(p *probe) error {
-		row, err := p.Row(ctx, invalidRulesQuery)
+		row, err := p.Row(ctx, fitness.InvalidRulesQuery)
 		if err == nil {
 			rules = row[0]
 		}
@@ -280,27 +262,15 @@ func sameServerSettings(a, b Settings) bool {
 		a.SyncSlots == b.SyncSlots
 }
 
-// invalidRulesQuery describes the rules for which PostgreSQL refuses pg_hba.conf. Those lack a type, but
-// do not always have a message. A rule with a type and a message, such as hostssl without ssl, is accepted.
-const invalidRulesQuery = `SELECT string_agg('line ' || line_number::text || ': ' ||
-   coalesce(error, 'rejected by PostgreSQL; its log has the reason'),
- '; ' ORDER BY line_number) FROM pg_hba_file_rules() WHERE type IS NULL`
-
 // tryParameters has PostgreSQL validate the names and values of the user's parameters. An invalid
 // parameter would block every later reload and prevent the server from starting.
 func (c *configuration) tryParameters(parameters map[string]string) error {
-	return c.runTrial(parameters, func(dir string) error { return c.readParameters(dir, parameters) })
+	return c.runTrial(parameters, func(dir string) error { return c.trials.Parse(dir, parameters) })
 }
 
 // tryNextStart returns an error if the parameters would prevent the server's next start.
 func (c *configuration) tryNextStart(parameters map[string]string) error {
-	return c.runTrial(parameters, func(dir string) error { return c.tryStartIn(dir, parameters) })
-}
-
-// tryStartIn runs a trial of this server's start in a scratch directory, which it then removes.
-func (c *configuration) tryStartIn(dir string, parameters map[string]string) error {
-	err := c.tryStart(dir, c.cfg.DataDir, parameters)
-	return errors.Join(err, os.RemoveAll(dir))
+	return c.runTrial(parameters, func(dir string) error { return c.trials.Start(dir, c.cfg.DataDir, parameters) })
 }
 
 func (c *configuration) runTrial(parameters map[string]string, try func(dir string) error) error {
@@ -315,26 +285,6 @@ func (c *configuration) runTrial(parameters map[string]string, try func(dir stri
 	// managing a running server.
 	c.log.Warn("could not validate parameters", "error", err.Error())
 	return nil
-}
-
-// readParameters has PostgreSQL parse the parameters in dir, which it creates and then removes.
-func (c *configuration) readParameters(dir string, parameters map[string]string) error {
-	if err := c.cfg.account.MakeDir(dir, 0o700); err != nil {
-		return err
-	}
-	text := conf.Lines(withoutCustom(parameters))
-	if err := c.cfg.account.WriteFile(filepath.Join(dir, conf.MainFile), []byte(text)); err != nil {
-		return err
-	}
-	_, err := c.programs.Run(c.lifetime, "", "postgres", "-D", dir, "-C", "server_version")
-	if failed := (*process.ToolError)(nil); errors.As(err, &failed) {
-		cause := err
-		if complaints := diagnose.Complaints(failed.Output); len(complaints) > 0 {
-			cause = errors.New(summarize(complaints))
-		}
-		err = &pg.FaultError{Kind: pg.ErrParameter, Path: c.cfg.BinDir, Err: cause, Remedy: "correct Config.Parameters"}
-	}
-	return errors.Join(err, os.RemoveAll(dir))
 }
 
 // restoreOverridden reapplies overridden managed settings in the background. It acts only once for

@@ -5,16 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl/internal/archive"
+	"github.com/pghad/pghad/pg/pgctl/internal/fitness"
 	"github.com/pghad/pghad/pg/pgctl/internal/peer"
+	"github.com/pghad/pghad/pg/pgctl/internal/slots"
 )
 
 var _ pg.Controller = (*Controller)(nil)
@@ -30,226 +31,42 @@ type Controller struct {
 	lock *os.File // prevents other controllers from using StateDir
 
 	// Each component depends only on those listed above it.
-	opLock         *opLock
-	settings       *settingsRecord
-	archiver       *archive.Archiver
-	server         *server
-	sessions       *sessions
-	archiveMonitor *archive.Monitor
-	files          *conf.Files
-	data           *data
-	swap           *swap.Directory
-	config         *configuration
-	peers          *peer.Client
-	role           *replicationRole
-	slots          *slotKeeper
-	consumers      *consumerKeeper
-	conflicts      *conflicts
-	gate           *gate
-	launcher       *launcher
-	fencer         *fencer
-	promoter       *promoter
-	yielder        *yielder
-	attempts       *attemptLimit
-	copier         *copier
-	rewinder       *rewinder
-	besideCloner   *besideCloner
-	bootstrapper   *bootstrapper
-	observer       *observer
-	selfChecks     *selfChecks
-	fitness        *fitnessChecks
-}
 
-// assemble creates the components of a controller without starting anything. The lock argument is
-// the lock on the state directory, or nil for a controller that only runs checks.
-func assemble(cfg Config, lock *os.File) *Controller {
-	b := &base{cfg: cfg, clock: cfg.Clock, log: cfg.Logger, programs: cfg.programs(lock)}
-	b.listings.Clock = cfg.Clock
-	b.wantsModule.Store(!cfg.NoCommitModule)
-	b.lifetime, b.end = context.WithCancel(context.Background())
-	c := &Controller{base: b, lock: lock}
-	c.opLock = &opLock{base: b, sem: make(chan struct{}, 1)}
-	c.settings = &settingsRecord{base: b}
-	c.archiver = archive.New(b.lifetime, cfg.archive(), archive.Settings(cfg.Archive))
-	c.server = &server{
-		base:       b,
-		settings:   c.settings,
-		archiver:   c.archiver,
-		ended:      pg.ProcessStopped,
-		generation: 1,
-		changed:    make(chan struct{}),
-	}
-	c.sessions = &sessions{
-		base:        b,
-		settings:    c.settings,
-		server:      c.server,
-		superuser:   newPersistentSession(cfg.Superuser, "status"),
-		monitor:     newPersistentSession(cfg.MonitorUser, "monitoring role"),
-		maintenance: newPersistentSession(cfg.Superuser, "maintenance"),
-	}
-	c.archiveMonitor = archive.NewMonitor(c.archiver, c.sessions.connectFor)
-	c.files = &conf.Files{
-		Config:     cfg.files(c.archiver.ServerCommand()),
-		Parameters: cfg.Parameters,
-		HBA:        cfg.HBA,
-		SyncSlots:  cfg.SyncSlots,
-	}
-	c.data = &data{base: b}
-	c.swap = swap.New(swap.Config{
-		DataDir:  cfg.DataDir,
-		StateDir: cfg.StateDir,
-		User:     cfg.account,
-		Logger:   cfg.Logger,
-	}, c.files)
-	c.config = &configuration{
-		base:     b,
-		opLock:   c.opLock,
-		settings: c.settings,
-		files:    c.files,
-		archiver: c.archiver,
-		server:   c.server,
-		sessions: c.sessions,
-		data:     c.data,
-		swap:     c.swap,
-	}
-	c.peers = peer.New(cfg.peers())
-	c.role = &replicationRole{
-		base:     b,
-		settings: c.settings,
-		server:   c.server,
-		sessions: c.sessions,
-		peers:    c.peers,
-	}
-	c.slots = newSlotKeeper(b, c.archiver, c.server, c.sessions)
-	c.consumers = &consumerKeeper{
-		base:     b,
-		settings: c.settings,
-		config:   c.config,
-		server:   c.server,
-		sessions: c.sessions,
-		slots:    &c.slots.keeper,
-	}
-	c.conflicts = &conflicts{base: b, sessions: c.sessions}
-	c.gate = &gate{base: b, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions}
-	c.launcher = &launcher{
-		base:      b,
-		opLock:    c.opLock,
-		settings:  c.settings,
-		config:    c.config,
-		archiver:  c.archiver,
-		server:    c.server,
-		sessions:  c.sessions,
-		data:      c.data,
-		swap:      c.swap,
-		conflicts: c.conflicts,
-		gate:      c.gate,
-	}
-	c.fencer = &fencer{
-		base:      b,
-		settings:  c.settings,
-		config:    c.config,
-		server:    c.server,
-		sessions:  c.sessions,
-		data:      c.data,
-		launcher:  c.launcher,
-		gate:      c.gate,
-		conflicts: c.conflicts,
-	}
-	c.promoter = &promoter{
-		base:     b,
-		opLock:   c.opLock,
-		settings: c.settings,
-		config:   c.config,
-		archiver: c.archiver,
-		server:   c.server,
-		sessions: c.sessions,
-		data:     c.data,
-		launcher: c.launcher,
-		gate:     c.gate,
-		fencer:   c.fencer,
-	}
-	c.yielder = &yielder{base: b, server: c.server, sessions: c.sessions}
-	c.attempts = &attemptLimit{base: b}
-	c.copier = &copier{
-		base:     b,
-		config:   c.config,
-		server:   c.server,
-		launcher: c.launcher,
-		peers:    c.peers,
-		data:     c.data,
-		swap:     c.swap,
-		attempts: c.attempts,
-		walSaver: &walSaver{base: b, data: c.data},
-	}
-	c.copier.walFetcher = &walFetcher{
-		archiver: c.archiver,
-		base:     b,
-		server:   c.server,
-		peers:    c.peers,
-		fencer:   c.fencer,
-		copies:   &c.copier.copies,
-	}
-	c.rewinder = &rewinder{
-		base:     b,
-		server:   c.server,
-		peers:    c.peers,
-		data:     c.data,
-		swap:     c.swap,
-		attempts: c.attempts,
-		copier:   c.copier,
-		launcher: c.launcher,
-		fencer:   c.fencer,
-	}
-	c.besideCloner = &besideCloner{
-		base:     b,
-		server:   c.server,
-		launcher: c.launcher,
-		data:     c.data,
-		swap:     c.swap,
-		copier:   c.copier,
-	}
-	c.bootstrapper = &bootstrapper{
-		base:     b,
-		settings: c.settings,
-		files:    c.files,
-		config:   c.config,
-		server:   c.server,
-		sessions: c.sessions,
-		launcher: c.launcher,
-		peers:    c.peers,
-		role:     c.role,
-		data:     c.data,
-		swap:     c.swap,
-	}
-	c.selfChecks = &selfChecks{base: b, server: c.server, sessions: c.sessions}
-	c.observer = &observer{
-		base:           b,
-		settings:       c.settings,
-		config:         c.config,
-		archiver:       c.archiver,
-		archiveMonitor: c.archiveMonitor,
-		server:         c.server,
-		sessions:       c.sessions,
-		selfChecks:     c.selfChecks,
-		installation:   newInstallation(b),
-	}
-	c.observer.subscriptions = &subscriptionKeeper{base: b, sessions: c.sessions}
-	c.fitness = &fitnessChecks{
-		base:     b,
-		server:   c.server,
-		config:   c.config,
-		gate:     c.gate,
-		tested:   map[string]int{},
-		unopened: map[string]string{},
-	}
-	c.server.background = []func(){
-		c.promoter.checkpoints.End,
-		c.slots.logical.work.End,
-		c.consumers.work.End,
-		c.archiveMonitor.End,
-		c.observer.subscriptions.work.End,
-	}
-	return c
+	// These run the server and apply its settings.
+	opLock   *opLock
+	settings *settingsRecord
+	archiver *archive.Archiver
+	server   *server
+	sessions *sessions
+	files    *conf.Files
+	data     *data
+	swap     *swap.Directory
+	config   *configuration
+
+	// These change the server's role.
+	gate     *gate
+	launcher *launcher
+	fencer   *fencer
+	promoter *promoter
+	yielder  *yielder
+
+	// These maintain what other servers need for replication.
+	peers        *peer.Client
+	role         *replicationRole
+	slots        *slots.Manager
+	logicalSlots *slots.Logical
+	consumers    *consumerKeeper
+
+	// These create or replace the data.
+	bootstrapper *bootstrapper
+	copier       *copier
+	rewinder     *rewinder
+
+	// These observe the server.
+	archiveMonitor *archive.Monitor
+	selfChecks     *selfChecks
+	observer       *observer
+	fitness        *fitness.Checker
 }
 
 // New validates the configuration and the data directory and returns a controller. If a server is
@@ -303,94 +120,6 @@ func New(config Config) (*Controller, error) {
 	return c, nil
 }
 
-// Check validates the configuration and the data directory as New does, but makes no changes. It
-// can be used while another controller is running.
-func Check(config Config) error {
-	c, err := config.forCheck()
-	if err != nil {
-		return err
-	}
-	defer c.end()
-	if err := c.cfg.checkData(); err != nil {
-		return err
-	}
-	_, errData := c.swap.DataSite()
-	_, errLinked := c.swap.LinkedSites()
-	if err := errors.Join(errData, errLinked); err != nil {
-		return fmt.Errorf("data directory layout does not support re-cloning: %w", err)
-	}
-	c.cfg.Parameters = overlay(c.cfg.Defaults, c.cfg.Parameters)
-	if len(c.cfg.Parameters) == 0 {
-		return nil
-	}
-	return withTempDir("test parameters", func(dir string) error {
-		if err := c.config.readParameters(filepath.Join(dir, "try"), c.cfg.Parameters); err != nil {
-			return err
-		}
-		if _, err := datadir.Major(c.cfg.DataDir); err != nil {
-			return c.bootstrapper.tryNewServer(dir, c.cfg.Parameters)
-		}
-		return c.config.tryStart(filepath.Join(dir, "start"), c.cfg.DataDir, c.cfg.Parameters)
-	})
-}
-
-// CheckTLS implements servercheck.Inspector.
-func (i inspector) CheckTLS(address string) error {
-	c, err := i.config.forCheck()
-	if err != nil {
-		return err
-	}
-	defer c.end()
-	return c.files.CheckTLS(address, c.cfg.Clock.Now())
-}
-
-// CertificateFile implements servercheck.Inspector.
-func (i inspector) CertificateFile() (string, error) {
-	// An agent calls this periodically, so it skips the validation, which runs PostgreSQL's binaries.
-	i.config.defaults()
-	files := conf.Files{Config: i.config.files(""), Parameters: i.config.Parameters}
-	path, _, err := files.Certificate()
-	return path, err
-}
-
-// CheckUpstream implements servercheck.Inspector.
-func (i inspector) CheckUpstream(ctx context.Context, up pg.Upstream) error {
-	c, err := i.config.forCheck()
-	if err != nil {
-		return err
-	}
-	defer c.end()
-	c.peers.Passwords.SetForCheck(c.cfg.ReplicationPassword)
-	if err := c.peers.TryRoles(ctx, up, true); err != nil {
-		return err
-	}
-	if _, err := datadir.Major(c.cfg.DataDir); err != nil {
-		if err := c.requireProtectionOf(ctx, up); err != nil {
-			return err
-		}
-		plan, err := c.copier.plan(ctx, up)
-		if err != nil {
-			return err
-		}
-		return c.copier.checkSpace(ctx, plan)
-	}
-	return nil
-}
-
-// withTempDir calls the given function with a temporary directory that the server's user can
-// access, and then removes the directory.
-func withTempDir(what string, try func(dir string) error) error {
-	dir, err := os.MkdirTemp("", "pghad-check-")
-	if err != nil {
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	defer os.RemoveAll(dir)                      //nolint:errcheck // best-effort cleanup of a temporary directory
-	if err := os.Chmod(dir, 0o755); err != nil { //nolint:gosec // the server's user must be able to enter the directory
-		return fmt.Errorf("%s: %w", what, err)
-	}
-	return try(dir)
-}
-
 // Close cancels running operations and releases the controller's resources. The server and its
 // guard keep running, and the guard still enforces the last deadline. If this controller started
 // the postmaster or the guard, one goroutine remains until that process exits, so that it does not
@@ -402,12 +131,9 @@ func (c *Controller) Close() error {
 		return nil
 	}
 	c.closed = true
-	if c.opLock.cancelOp != nil {
-		c.opLock.cancelOp(process.ErrClosed)
-	}
 	c.mu.Unlock()
-	c.opLock.sem <- struct{}{}
-	defer func() { <-c.opLock.sem }()
+	release := c.opLock.close()
+	defer release()
 	c.end()
 	c.sessions.superuser.close()
 	c.sessions.monitor.close()
@@ -421,13 +147,193 @@ func (c *Controller) Close() error {
 	return errors.Join(c.server.runner.Close(), process.Unlock(c.lock))
 }
 
-// forCheck validates the configuration and returns a controller that has not touched any file or
-// process. The caller must call its end function.
-func (cfg Config) forCheck() (*Controller, error) {
-	cfg.effects = host.Effects{}
-	completed, err := cfg.complete()
-	if err != nil {
-		return nil, err
+// assemble creates the components of a controller without starting anything. The lock argument is
+// the lock on the state directory, or nil for a controller that only runs checks.
+func assemble(cfg Config, lock *os.File) *Controller {
+	c := &Controller{base: newBase(cfg, lock), lock: lock}
+	c.assembleServer()
+	c.assembleRoleChanges()
+	c.assembleReplication()
+	c.assembleDataChanges()
+	c.assembleObservers()
+	c.server.background = []func(){
+		c.promoter.checkpoints.End,
+		c.logicalSlots.End,
+		c.consumers.work.End,
+		c.archiveMonitor.End,
+		c.observer.subscriptions.work.End,
 	}
-	return assemble(completed, nil), nil
+	return c
+}
+
+func (c *Controller) assembleServer() {
+	cfg := &c.cfg
+	c.opLock = &opLock{sem: make(chan struct{}, 1)}
+	c.settings = &settingsRecord{base: c.base}
+	c.archiver = archive.New(c.lifetime, cfg.archive(), archive.Settings(cfg.Archive))
+	c.server = &server{
+		base:       c.base,
+		settings:   c.settings,
+		archiver:   c.archiver,
+		ended:      pg.ProcessStopped,
+		generation: 1,
+		changed:    make(chan struct{}),
+	}
+	c.sessions = &sessions{
+		base:        c.base,
+		settings:    c.settings,
+		server:      c.server,
+		superuser:   newPersistentSession(cfg.Superuser, "status"),
+		monitor:     newPersistentSession(cfg.MonitorUser, "monitoring role"),
+		maintenance: newPersistentSession(cfg.Superuser, "maintenance"),
+	}
+	c.files = &conf.Files{
+		Config:     cfg.files(c.archiver.ServerCommand()),
+		Parameters: cfg.Parameters,
+		HBA:        cfg.HBA,
+		SyncSlots:  cfg.SyncSlots,
+	}
+	c.data = &data{base: c.base}
+	c.swap = swap.New(swap.Config{DataDir: cfg.DataDir, StateDir: cfg.StateDir, User: cfg.account, Logger: c.log}, c.files)
+	c.config = &configuration{
+		base:     c.base,
+		opLock:   c.opLock,
+		settings: c.settings,
+		files:    c.files,
+		archiver: c.archiver,
+		server:   c.server,
+		sessions: c.sessions,
+		data:     c.data,
+		swap:     c.swap,
+	}
+}
+
+func (c *Controller) assembleRoleChanges() {
+	conflicts := &conflicts{base: c.base, sessions: c.sessions}
+	c.gate = &gate{base: c.base, settings: c.settings, config: c.config, server: c.server, sessions: c.sessions}
+	c.launcher = &launcher{
+		base:      c.base,
+		opLock:    c.opLock,
+		settings:  c.settings,
+		config:    c.config,
+		archiver:  c.archiver,
+		server:    c.server,
+		sessions:  c.sessions,
+		data:      c.data,
+		swap:      c.swap,
+		conflicts: conflicts,
+		gate:      c.gate,
+	}
+	c.fencer = &fencer{
+		base:      c.base,
+		settings:  c.settings,
+		config:    c.config,
+		server:    c.server,
+		sessions:  c.sessions,
+		data:      c.data,
+		launcher:  c.launcher,
+		gate:      c.gate,
+		conflicts: conflicts,
+	}
+	c.promoter = &promoter{
+		base:     c.base,
+		opLock:   c.opLock,
+		settings: c.settings,
+		config:   c.config,
+		archiver: c.archiver,
+		server:   c.server,
+		sessions: c.sessions,
+		data:     c.data,
+		launcher: c.launcher,
+		gate:     c.gate,
+		fencer:   c.fencer,
+	}
+	c.yielder = &yielder{base: c.base, server: c.server, sessions: c.sessions}
+}
+
+func (c *Controller) assembleReplication() {
+	c.peers = peer.New(c.cfg.peers())
+	c.role = &replicationRole{base: c.base, settings: c.settings, server: c.server, sessions: c.sessions, peers: c.peers}
+	c.slots = &slots.Manager{
+		Log:       c.log,
+		Clock:     c.clock,
+		Effects:   c.cfg.effects,
+		TTL:       c.cfg.MemberSlotsTTL,
+		Stream:    c.sessions.stream,
+		StateFile: host.NewStateFile[slots.Requested](c.cfg.account, c.statePath("slots.json")),
+	}
+	c.logicalSlots = &slots.Logical{
+		Connect: func(ctx context.Context, database string) (*client.Session, error) {
+			return c.sessions.connectTo(ctx, c.cfg.Superuser, database)
+		},
+		Failover: c.cfg.version >= conf.SyncedSlotsVersion,
+		Effects:  c.cfg.effects,
+	}
+	c.consumers = &consumerKeeper{
+		base:     c.base,
+		settings: c.settings,
+		config:   c.config,
+		server:   c.server,
+		sessions: c.sessions,
+		slots:    c.slots,
+	}
+}
+
+func (c *Controller) assembleDataChanges() {
+	c.bootstrapper = &bootstrapper{
+		base:     c.base,
+		settings: c.settings,
+		files:    c.files,
+		config:   c.config,
+		server:   c.server,
+		sessions: c.sessions,
+		launcher: c.launcher,
+		peers:    c.peers,
+		role:     c.role,
+		data:     c.data,
+		swap:     c.swap,
+	}
+	c.copier = &copier{
+		base:     c.base,
+		config:   c.config,
+		server:   c.server,
+		launcher: c.launcher,
+		peers:    c.peers,
+		data:     c.data,
+		swap:     c.swap,
+		attempts: &attemptLimit{base: c.base},
+		walSaver: &walSaver{base: c.base, data: c.data},
+	}
+	c.copier.walFetcher = &walFetcher{
+		base:     c.base,
+		archiver: c.archiver,
+		server:   c.server,
+		peers:    c.peers,
+		fencer:   c.fencer,
+		copies:   &c.copier.copies,
+	}
+	c.rewinder = &rewinder{copier: c.copier, fencer: c.fencer}
+}
+
+func (c *Controller) assembleObservers() {
+	c.archiveMonitor = archive.NewMonitor(c.archiver, c.sessions.connectFor)
+	c.selfChecks = &selfChecks{base: c.base, server: c.server, sessions: c.sessions}
+	c.observer = &observer{
+		base:           c.base,
+		settings:       c.settings,
+		config:         c.config,
+		archiveMonitor: c.archiveMonitor,
+		server:         c.server,
+		sessions:       c.sessions,
+		selfChecks:     c.selfChecks,
+		installation:   newInstallation(c.base),
+		subscriptions:  &subscriptionKeeper{base: c.base, sessions: c.sessions},
+	}
+	c.fitness = &fitness.Checker{
+		Server: checkedServer{c.gate},
+		Config: c.cfg.files(""),
+		Socket: c.cfg.socketPath(),
+		Trials: c.trials,
+		Clock:  c.clock,
+	}
 }

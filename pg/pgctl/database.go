@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -29,7 +30,7 @@ func (s *sessions) dialAnyDatabase(ctx context.Context, l login) (*client.Sessio
 	// release them. A replication connection can run SQL too, and takes a slot of the walsenders.
 	if client.SQLState(refusal) == client.TooManyConnections && l.user == s.cfg.Superuser && s.mayHoldCommits() {
 		replication := l
-		replication.settings = overlay(l.settings, map[string]string{"replication": "database"})
+		replication.settings = conf.Overlay(l.settings, map[string]string{"replication": "database"})
 		conn, err := s.dial(ctx, replication, s.cfg.Database)
 		if err == nil {
 			return &client.Session{Conn: conn, Substitute: true}, nil

@@ -76,8 +76,8 @@ func (c *Controller) InterruptScanAt(end pg.LSN) (err error) {
 
 // CancelOperation cancels the running operation as Stop does, but leaves the server running.
 func (c *Controller) CancelOperation() {
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.opLock.mu.Lock()
+	defer c.opLock.mu.Unlock()
 	c.opLock.cancelOp(errStopRequested)
 }
 

@@ -1,219 +1,79 @@
 package pgctl
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"syscall"
+	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/client"
-	"github.com/pghad/pghad/internal/postgres/process"
-	"github.com/pghad/pghad/internal/timectx"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
+	"github.com/pghad/pghad/pg/pgctl/internal/fitness"
 )
-
-// databasesPerCheck limits the logins of one check in addition to Config.Database. A few databases are
-// all tested within two checks. With more, the limit keeps the cost on an idle server low.
-func databasesPerCheck(total int, suspects bool) int {
-	switch {
-	case suspects:
-		return 3
-	case total > 7:
-		return 1
-	}
-	return max(1, total/2)
-}
-
-// The files must still be checked while the test logins have reached their limit.
-const (
-	testLogin     client.Purpose = "test login"
-	fallbackLogin client.Purpose = "configuration check"
-)
-
-// fitnessChecks tests whether the server could serve as the primary. Checks do not overlap, so the
-// fields need no lock.
-type fitnessChecks struct {
-	*base
-	server *server
-	config *configuration
-	gate   *gate
-
-	round    int               // the number of checks
-	tested   map[string]int    // the round in which each database was last tested
-	unopened map[string]string // see pg.Fitness
-	parsed   verdict           // of PostgreSQL on the configuration files
-	tried    verdict           // of a trial start
-}
-
-// fitnessQuery returns a fitnessRow. Reading the files sets pending_restart in this session, which
-// distinguishes a value that needs a restart from an invalid one.
-//
-// A database is not testable while a command such as CREATE DATABASE has locked it against logins. It
-// is dormant if nobody has used it on this primary. A login would make autovacuum visit it from then on.
-func fitnessQuery(version int) string {
-	miscollated := "NULL"
-	if version >= minVersionCollationTracking {
-		miscollated = "(SELECT json_agg(datname ORDER BY datname) FROM (" + collationQuery + ") mismatches)"
-	}
-	return `SELECT json_build_object(
- 'miscollated', ` + miscollated + `,
- 'weak', (` + weakCommitsQuery + `),
- 'started', extract(epoch FROM pg_postmaster_start_time())::float8,
- 'tls', current_setting('ssl')::bool,
- 'file', current_setting('config_file'),
- 'settings', (SELECT json_agg(json_build_object('file', sourcefile, 'line', sourceline,
-   'name', lower(name), 'value', setting, 'error', error,
-   'pending', CASE WHEN error IS NOT NULL
-       THEN error LIKE '%without restarting%'
-         OR lower(name) IN (SELECT name FROM pg_show_all_settings() WHERE pending_restart)
-     WHEN applied AND starts_with(lower(name), 'ssl') THEN setting <> current_setting(name, true) END))
-   FROM pg_show_all_file_settings()),
- 'rules', (` + invalidRulesQuery + `),
- 'databases', (SELECT json_object_agg(datname, CASE
-   WHEN oid IN (SELECT objid FROM pg_lock_status()
-     WHERE classid = 'pg_database'::regclass AND mode IN ('ShareLock', 'AccessExclusiveLock')) THEN 'locked'
-   WHEN NOT pg_is_in_recovery() AND pg_stat_get_db_xact_commit(oid) = 0 THEN 'dormant' ELSE '' END)
-  FROM pg_database WHERE datallowconn AND datconnlimit <> -2))`
-}
-
-// weakCommitsQuery returns pg.Fitness.WeakCommits.
-const weakCommitsQuery = `SELECT json_agg(scope ORDER BY scope) FROM (
- SELECT coalesce(nullif(concat_ws(' in ', 'role ' || quote_ident(rolname), 'database ' || quote_ident(datname)), ''),
-   'all roles') AS scope
- FROM pg_db_role_setting LEFT JOIN pg_authid r ON r.oid = setrole LEFT JOIN pg_database d ON d.oid = setdatabase,
-   unnest(setconfig) AS setting
- WHERE setting ~* '^synchronous_commit=(off|false|no|0|local|remote_write)$') scopes`
-
-// fitnessRow is the result of fitnessQuery.
-type fitnessRow struct {
-	Started      float64           `json:"started"` // Unix time
-	TLS          bool              `json:"tls"`
-	Settings     []fileSetting     `json:"settings"` // in order of precedence, lowest first
-	MainFile     string            `json:"file"`
-	Miscollated  []string          `json:"miscollated"`
-	WeakCommits  []string          `json:"weak"`
-	InvalidRules string            `json:"rules"`
-	Databases    map[string]string `json:"databases"` // locked, dormant or "", by name
-}
 
 // CheckFitness implements pg.Controller.
 func (c *Controller) CheckFitness(ctx context.Context, host string, suspects []string) (pg.Fitness, error) {
-	f := c.fitness
-	// A login costs more than the query, so the first attempt is also the test of its database. The
-	// primary may have lost that database too, so its failure alone proves nothing.
-	f.round++
-	query := fitnessQuery(f.cfg.version)
-	text, err := f.visit(ctx, testLogin, f.cfg.Database, f.clientSettings(), query)
-	if err == nil {
-		f.tested[f.cfg.Database] = f.round
-		delete(f.unopened, f.cfg.Database)
-		c.sessions.postponeCheck()
-	}
-	for _, database := range []string{"template1", f.cfg.Database} {
-		if err != nil {
-			text, err = f.visit(ctx, fallbackLogin, database, client.SettingsOf(f.cfg.version, true), query)
-		}
-	}
-	var row fitnessRow
-	if err == nil {
-		err = json.Unmarshal([]byte(text), &row)
-	}
-	if err == nil {
-		err = f.testDatabases(ctx, row.Databases, suspects)
-	}
-	if err != nil {
-		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration and databases: %w", err)
-	}
-	found := pg.Fitness{
-		Unopened:    maps.Clone(f.unopened),
-		Miscollated: row.Miscollated,
-		WeakCommits: row.WeakCommits,
-		TLS:         row.TLS,
-		Parameters:  f.parameterHashes(row.Settings),
-	}
-	problems, err := f.checkConfig(ctx, row, host)
-	if err != nil {
-		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration: %w", err)
-	}
-	found.ConfigProblem = summarize(problems)
-	return found, nil
+	return c.fitness.Check(ctx, host, suspects)
 }
 
-// testDatabases logs in to the databases that were tested least recently, and updates f.unopened.
-func (f *fitnessChecks) testDatabases(ctx context.Context, databases map[string]string, suspects []string) error {
-	for name := range f.tested {
-		if _, exists := databases[name]; !exists {
-			delete(f.tested, name)
-			delete(f.unopened, name)
-		}
-	}
-	logins := map[bool]int{} // by whether the database is a suspect
-	oldestFirst := func(a, b string) int { return cmp.Or(cmp.Compare(f.tested[a], f.tested[b]), cmp.Compare(a, b)) }
-	for _, name := range slices.SortedFunc(maps.Keys(databases), oldestFirst) {
-		_, failed := f.unopened[name]
-		suspect := failed || slices.Contains(suspects, name)
-		limitReached := logins[suspect] == databasesPerCheck(len(databases), suspect)
-		if limitReached || f.tested[name] == f.round {
-			continue
-		}
-		if databases[name] == "locked" || databases[name] == "dormant" && !suspect { // see fitnessQuery
-			continue
-		}
-		_, err := f.visit(ctx, testLogin, name, f.clientSettings(), "SELECT FROM pg_class LIMIT 1")
-		state := client.SQLState(err)
-		if ctx.Err() != nil || state == client.TooManyConnections || state == client.CannotConnectNow {
-			return err // not a fault of this database
-		}
-		f.tested[name] = f.round
-		if errors.Is(err, client.ErrOthersHung) { // This database keeps its last result.
-			logins[suspect]++
-			continue
-		}
-		delete(f.unopened, name)
-		if err != nil {
-			f.unopened[name] = err.Error()
-		}
-		if err != nil || !failed { // One repair may have fixed many databases, so those do not count.
-			logins[suspect]++
-		}
-	}
-	return nil
-}
+// checkedServer implements fitness.Server.
+type checkedServer struct{ gate *gate }
 
-// clientSettings returns the settings for a test login. Unlike the controller's other sessions, it loads
-// the libraries that a client's session would.
-func (f *fitnessChecks) clientSettings() map[string]string {
-	settings := client.SettingsOf(f.cfg.version, true)
-	delete(settings, "session_preload_libraries")
-	delete(settings, "local_preload_libraries")
-	return settings
-}
+func (s checkedServer) RejectedRules() string { return s.gate.lastRejection() }
+func (s checkedServer) NoteLogin()            { s.gate.sessions.postponeCheck() }
 
-// visit runs a query in a session of its own. It terminates a backend that hangs, which would otherwise
-// keep a connection slot and block CREATE DATABASE and DROP DATABASE. That has no effect on a backend that
-// waits for storage, so the limits of the purpose apply too.
-func (f *fitnessChecks) visit(ctx context.Context, purpose client.Purpose, database string, settings map[string]string, query string) (string, error) {
-	server, err := f.server.requireRunning()
+func (s checkedServer) PID() (int, error) {
+	server, err := s.gate.server.requireRunning()
 	if err != nil {
-		return "", err
+		return 0, err
 	}
-	ctx, cancel := timectx.With(ctx, f.clock, f.cfg.timeouts.Connect, "test login")
-	defer cancel()
-	// Those commands wait 5 s for other sessions to end.
-	parameters := overlay(settings, map[string]string{"user": f.cfg.Superuser, "database": database, "statement_timeout": "4s"})
-	value, pid, err := client.Visit(ctx, f.cfg.socketPath(), purpose, parameters, query)
-	if err == nil || ctx.Err() == nil || errors.Is(err, client.ErrOthersHung) {
-		return value, err
+	return server.pid, nil
+}
+
+// Warnings returns a warning for each problem that is harmless now but causes trouble if it
+// persists: replication slots or prepared transactions that unnecessarily retain WAL or dead rows,
+// exhausted slots, a lagging WAL archive or a gap in it, and the directories that Retain has kept.
+// It returns nothing while the server is stopped. An ha.Node can publish them.
+func (c *Controller) Warnings(ctx context.Context) ([]pg.Warning, error) {
+	if c.server.running() == nil {
+		return nil, nil
 	}
-	if pid > 0 && pid != server.pid {
-		if backend, err := process.Open(pid, f.cfg.DataDir); err == nil { // otherwise it has exited
-			_ = backend.Signal(syscall.SIGTERM) // the timeout is the error to report
-			backend.Close()
+	warnings, err := c.serverWarnings(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("could not check for maintenance warnings: %w", err)
+	}
+	alongside, inside, _ := c.swap.Retained() // an inaccessible tablespace must not hide the other warnings
+	return append(warnings, retainedWarnings(alongside, inside)...), nil
+}
+
+// serverWarnings returns the warnings about a running server and its archive.
+func (c *Controller) serverWarnings(ctx context.Context) ([]pg.Warning, error) {
+	var found fitness.Maintenance
+	err := c.sessions.with(ctx, &c.sessions.maintenance, func(session *client.Session) (err error) {
+		found, err = fitness.InspectMaintenance(ctx, session)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	var warnings []pg.Warning
+	if !found.Standby && c.archiver.Enabled() {
+		if warnings, err = c.archiveMonitor.Warnings(found.Segment); err != nil {
+			return nil, err
 		}
 	}
-	return "", context.Cause(ctx)
+	return append(warnings, found.Warnings(c.clock.Now())...), nil
+}
+
+// retainedWarnings returns a warning about the directories that Retain has kept, if there are any.
+func retainedWarnings(alongside, inside []string) []pg.Warning {
+	if len(alongside)+len(inside) == 0 {
+		return nil
+	}
+	text := "discarded data is retained in " + strings.Join(slices.Concat(alongside, inside), ", ") + "; remove it when it is no longer needed"
+	if len(inside) > 0 {
+		text += ". Until then, this node is re-cloned instead of rewound"
+	}
+	return warn.DiscardedData.Each(text)
 }

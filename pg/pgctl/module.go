@@ -17,8 +17,8 @@ import (
 
 	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/conf"
-	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/pg/pgctl/internal/trial"
 )
 
 // This file preloads the module in internal/postgres/module. Only the command line names it, so
@@ -31,18 +31,6 @@ const moduleName = "pghad_hold"
 
 // moduleTimeout limits the test of the module. The server then starts without it.
 const moduleTimeout = 10 * time.Second
-
-// CheckCommitModule implements servercheck.Inspector.
-func (i inspector) CheckCommitModule(ctx context.Context) error {
-	i.config.NoGuard = true
-	c, err := i.config.forCheck()
-	if err != nil {
-		return err
-	}
-	defer c.end()
-	_, noData := datadir.ReadControl(c.cfg.DataDir)
-	return c.server.requireProtections(ctx, noData == nil)
-}
 
 // standardModules returns the locations that the installer, make build, the archive and the packages
 // use. The installer's build comes first, because it was made for these binaries, which may be a fork of
@@ -115,7 +103,7 @@ func (p *server) checkModuleExists(ctx context.Context) error {
 			return nil
 		}
 	}
-	return p.moduleError(errNotInstalled)
+	return p.moduleError(trial.ErrNotInstalled)
 }
 
 func (p *server) moduleError(cause error) error {
@@ -130,47 +118,15 @@ func (p *server) findModule(ctx context.Context, dir string) (string, error) {
 	defer os.RemoveAll(dir) //nolint:errcheck // the next call reuses the directory
 	var failure error
 	for _, path := range p.moduleCandidates() {
-		err := p.tryModule(ctx, dir, path)
+		err := p.trials.LoadModule(ctx, dir, p.cfg.DataDir, path)
 		if err == nil {
 			return pgquote.Identifier(path), nil
 		}
-		if !errors.Is(err, errNotInstalled) {
+		if !errors.Is(err, trial.ErrNotInstalled) {
 			failure = cmp.Or(failure, err)
 		}
 	}
-	return "", p.moduleError(cmp.Or(failure, errNotInstalled))
-}
-
-// errNotInstalled indicates that a candidate does not exist.
-var errNotInstalled = errors.New("it is not installed")
-
-// tryModule loads a module in a scratch postmaster, which then exits because it has nothing to listen on.
-func (p *server) tryModule(ctx context.Context, dir, path string) error {
-	if strings.Contains(path, ",") { // The module finds its own entry after the last comma.
-		return fmt.Errorf("its path %q contains a comma", path)
-	}
-	if err := makeScratchData(p.cfg.account, dir, p.cfg.DataDir); err != nil {
-		return err
-	}
-	args := []string{
-		"-D", dir, "--config_file=" + os.DevNull, "--shared_preload_libraries=" + pgquote.Identifier(path),
-		"--listen_addresses=", "--unix_socket_directories=", "--shared_buffers=1MB", "--max_connections=10", "--huge_pages=off",
-	}
-	for name, value := range anySegmentSize {
-		args = append(args, "--"+name+"="+value)
-	}
-	output, err := p.programs.Run(ctx, "", "postgres", args...)
-	if strings.Contains(output, "no socket created for listening") {
-		return nil
-	}
-	if strings.Contains(output, `could not access file "`+path+`": No such file`) {
-		return errNotInstalled
-	}
-	if _, message, found := strings.Cut(output, "FATAL:  "); found {
-		message, _, _ = strings.Cut(message, "\n")
-		return errors.New(message)
-	}
-	return cmp.Or(err, errors.New("the test server has exited without a message"))
+	return "", p.moduleError(cmp.Or(failure, trial.ErrNotInstalled))
 }
 
 var preloadOption = regexp.MustCompile(` "--shared_preload_libraries=.*`)

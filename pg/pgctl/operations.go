@@ -446,46 +446,26 @@ func (c *Controller) EnsureSlots(ctx context.Context, slots []pg.Slot) error {
 		return nil
 	}
 	return c.opLock.run(ctx, "maintain replication slots", func(ctx context.Context) error {
-		if err := c.slots.ensureSlots(ctx, slots); err != nil {
+		if err := c.ensureSlots(ctx, slots); err != nil {
 			return fmt.Errorf("could not maintain replication slots: %w", err)
 		}
 		return nil
 	})
 }
 
-// Warnings returns a warning for each problem that is harmless now but causes trouble if it
-// persists: replication slots or prepared transactions that unnecessarily retain WAL or dead rows,
-// exhausted slots, a lagging WAL archive or a gap in it, and the directories that Retain has kept.
-// It returns nothing while the server is stopped. An ha.Node can publish them.
-func (c *Controller) Warnings(ctx context.Context) ([]pg.Warning, error) {
-	if c.server.running() == nil {
-		return nil, nil
-	}
-	warnings, err := c.serverWarnings(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("could not check for maintenance warnings: %w", err)
-	}
-	alongside, inside, _ := c.swap.Retained() // an inaccessible tablespace must not hide the other warnings
-	return append(warnings, retainedWarnings(alongside, inside)...), nil
-}
-
-// serverWarnings returns the warnings about a running server and its archive.
-func (c *Controller) serverWarnings(ctx context.Context) ([]pg.Warning, error) {
-	var found maintenanceState
-	err := c.sessions.with(ctx, &c.sessions.maintenance, func(session *client.Session) (err error) {
-		found, err = inspectMaintenance(ctx, session)
+func (c *Controller) ensureSlots(ctx context.Context, asked []pg.Slot) error {
+	if _, err := c.server.requireRunning(); err != nil {
 		return err
-	})
+	}
+	asked, err := c.archiver.WithSlot(asked)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	var warnings []pg.Warning
-	if !found.Standby && c.archiver.Enabled() {
-		if warnings, err = c.archiveMonitor.Warnings(found.Segment); err != nil {
-			return nil, err
-		}
-	}
-	return append(warnings, found.Warnings(c.clock.Now())...), nil
+	return c.sessions.with(ctx, &c.sessions.maintenance, func(session *client.Session) error {
+		missing, physicalErr := c.slots.Ensure(ctx, session, asked)
+		logicalErr := c.logicalSlots.Ensure(c.lifetime, missing)
+		return errors.Join(physicalErr, logicalErr)
+	})
 }
 
 // Reconfigure replaces the user's parameters and pg_hba.conf rules. A running server reloads them
@@ -545,7 +525,7 @@ func (c *Controller) Clone(ctx context.Context, source pg.Upstream) (pg.Position
 // a second copy of the data, plus a margin. The space is not checked for a CloneCommand.
 func (c *Controller) CloneBeside(ctx context.Context, source pg.Upstream) (pg.Position, error) {
 	return runForResult(ctx, c.opLock, "clone alongside existing data", func(ctx context.Context) (pg.Position, error) {
-		minRecovery, err := c.besideCloner.cloneBeside(ctx, source)
+		minRecovery, err := c.copier.cloneBeside(ctx, source)
 		if err != nil {
 			return pg.Position{}, fmt.Errorf("could not clone %s alongside existing data: %w", source.Address(), err)
 		}
@@ -620,7 +600,7 @@ func (c *Controller) Retain(ctx context.Context, label string, move bool) (dir s
 // TakeBack implements pg.Controller.
 func (c *Controller) TakeBack(ctx context.Context) error {
 	return c.opLock.run(ctx, "restore retained data", func(ctx context.Context) error {
-		if err := c.besideCloner.takeBack(ctx); err != nil {
+		if err := c.copier.takeBack(ctx); err != nil {
 			return fmt.Errorf("could not restore retained data: %w", err)
 		}
 		return nil
@@ -630,7 +610,7 @@ func (c *Controller) TakeBack(ctx context.Context) error {
 // GiveUp implements pg.Controller.
 func (c *Controller) GiveUp(ctx context.Context) error {
 	return c.opLock.run(ctx, "discard retained data", func(context.Context) error {
-		if err := c.besideCloner.giveUp(); err != nil {
+		if err := c.copier.giveUp(); err != nil {
 			return fmt.Errorf("could not discard retained data: %w", err)
 		}
 		return nil
@@ -648,7 +628,7 @@ func (c *Controller) Copying() (pg.Copying, bool) {
 // is meant for an operator who has fixed the cause.
 func (c *Controller) ReleaseRejoin(ctx context.Context) error {
 	return c.opLock.run(ctx, "reset failed rewinds and clones", func(context.Context) error {
-		return c.attempts.attemptsFile().Remove()
+		return c.copier.attempts.attemptsFile().Remove()
 	})
 }
 

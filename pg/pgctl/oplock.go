@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/pghad/pghad/internal/postgres/process"
 )
@@ -13,10 +14,10 @@ var errStopRequested = errors.New("server is being stopped")
 
 // opLock is the operation lock. It serializes the operations that change the server.
 type opLock struct {
-	*base
 	sem chan struct{} // held while an operation is running
 
-	// The fields below are protected by mu.
+	mu       sync.Mutex // protects the fields below
+	closed   bool
 	cancelOp context.CancelCauseFunc // cancels the running operation; nil if there is none
 	stops    int                     // number of Stop calls in progress
 }
@@ -105,6 +106,18 @@ func (t *opLock) beginStop(ctx context.Context) (_ context.Context, done func(),
 		cancel(nil)
 		<-t.sem
 	}, nil
+}
+
+// close cancels the running operation, refuses all later ones, and acquires the operation lock.
+func (t *opLock) close() (release func()) {
+	t.mu.Lock()
+	t.closed = true
+	if t.cancelOp != nil {
+		t.cancelOp(process.ErrClosed)
+	}
+	t.mu.Unlock()
+	t.sem <- struct{}{}
+	return func() { <-t.sem }
 }
 
 // untilStop returns a context that ignores the cancellation of ctx and is canceled only by Stop or

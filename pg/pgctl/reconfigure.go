@@ -33,9 +33,3 @@ func checkSettings(s Settings) error {
 	}
 	return errors.Join(conf.CheckParameters(s.Parameters), cfg.checkLines(), checkPassword(s.ReplicationPassword))
 }
-
-// CheckReplicationRules implements servercheck.Inspector.
-func (i inspector) CheckReplicationRules() (open, ignored []string) {
-	i.config.defaults()
-	return (&conf.Files{Config: i.config.files(""), HBA: i.config.HBA}).ReplicationRules()
-}

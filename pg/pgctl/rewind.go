@@ -16,20 +16,12 @@ import (
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl/internal/peer"
 )
 
 // rewinder rewinds the data to another server's timeline history.
 type rewinder struct {
-	*base
-	server   *server
-	peers    *peer.Client
-	data     *data
-	swap     *swap.Directory
-	attempts *attemptLimit
-	copier   *copier
-	launcher *launcher
-	fencer   *fencer
+	*copier
+	fencer *fencer
 }
 
 // rewindPlan is the result of a dry run.
@@ -76,14 +68,14 @@ func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind f
 		return err
 	}
 	if remote.SystemID != disk.SystemID {
-		return fmt.Errorf("%w: %w", pg.ErrRewindImpossible, r.copier.foreign(disk.SystemID, remote.SystemID, source))
+		return fmt.Errorf("%w: %w", pg.ErrRewindImpossible, r.foreign(disk.SystemID, remote.SystemID, source))
 	}
 	finish, err := r.attempts.attempt(copyRewind)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, finish(ctx, err)) }()
-	defer r.copier.copies.begin(pg.Copying{How: copyRewind, From: source.Address(), Since: r.clock.Now()})()
+	defer r.copies.begin(pg.Copying{How: copyRewind, From: source.Address(), Since: r.clock.Now()})()
 	var preview rewindPlan
 	if preview.DryRun, err = r.dryRun(ctx, source); err != nil {
 		return err
@@ -100,7 +92,7 @@ func (r *rewinder) afterChecks(ctx context.Context, source pg.Upstream, rewind f
 // rewindInPlace runs pg_rewind on the data, which cannot be started until finishRewind.
 func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, preview rewindPlan) error {
 	if fork, err := pg.ParseLSN(preview.Fork); err == nil && !preview.NotRequired {
-		if err := r.copier.walSaver.save(ctx, source, func(pg.Lineage) pg.LSN { return fork }); err != nil {
+		if err := r.walSaver.save(ctx, source, func(pg.Lineage) pg.LSN { return fork }); err != nil {
 			return err
 		}
 	}
@@ -108,21 +100,23 @@ func (r *rewinder) rewindInPlace(ctx context.Context, source pg.Upstream, previe
 		return err
 	}
 	r.swap.SaveLogs()
-	progress := swap.Unfinished{Kind: swap.UnfinishedRewind, From: source.Address()}
-	err := preview.common.keep(r.cfg.account, r.cfg.DataDir, func() error {
-		if err := r.data.unfinishedFile().Write(progress); err != nil {
-			return err
-		}
-		r.swap.UnlinkLogs()
-		if err := r.runRewind(ctx, r.cfg.DataDir, source, r.copier.copies.line); err != nil {
-			return fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
-		}
-		return nil
-	})
+	held, err := preview.common.hold(r.cfg.DataDir)
 	if err != nil {
 		return err
 	}
-	if err := r.copier.configureCopy(); err != nil {
+	defer held.close()
+	progress := swap.Unfinished{Kind: swap.UnfinishedRewind, From: source.Address()}
+	if err := r.data.unfinishedFile().Write(progress); err != nil {
+		return err
+	}
+	r.swap.UnlinkLogs()
+	if err := r.runRewind(ctx, r.cfg.DataDir, source, r.copies.line); err != nil {
+		return fmt.Errorf("%w: %w", pg.ErrIncompleteCopy, err)
+	}
+	if err := held.restore(r.cfg.account); err != nil {
+		return err
+	}
+	if err := r.configureCopy(); err != nil {
 		return err
 	}
 	progress.Copied = true
@@ -176,7 +170,7 @@ func (r *rewinder) readPlan(ctx context.Context, source pg.Upstream) (preview di
 // finishRewind reads the minimum recovery point and removes the marker file that prevents the
 // server from starting.
 func (r *rewinder) finishRewind(ctx context.Context, source pg.Upstream) (pg.Position, error) {
-	minRecovery, err := r.copier.minRecovery(ctx, source)
+	minRecovery, err := r.minRecovery(ctx, source)
 	if err != nil {
 		return pg.Position{}, err
 	}

@@ -38,31 +38,40 @@ func (r *rewinder) rewindOutline(ctx context.Context, source pg.Upstream, remote
 		return end, r.notRewindable(source, errors.New("pg_rewind finds no divergence"))
 	}
 	plan := copyPlan{source: source, systemID: remote.SystemID, lineage: remote.Lineage}
-	plan.completeWAL = func(ctx context.Context) (err error) {
-		sourceEnd := pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}
-		end, err = r.copier.walFetcher.completeRewind(ctx, source, sourceEnd)
-		return err
-	}
-	if plan.sites, err = r.copier.sitesFor(ctx, source); err != nil {
+	if plan.sites, err = r.sitesFor(ctx, source); err != nil {
 		return end, err
 	}
 	walSizes, err := r.planOutline(plan, preview)
 	if err != nil {
 		return end, err
 	}
-	written := swap.Written{}
-	_, err = r.copier.build(ctx, plan, func(ctx context.Context, plan copyPlan) error {
-		if err := r.swap.Outline(ctx, plan.sites, walSizes); err != nil {
-			return err
+	journal, err := r.swap.Begin(source, plan.sites)
+	if err != nil {
+		return end, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, r.swap.Repair()) // restores the original data
 		}
-		return preview.common.keep(r.cfg.account, plan.dir(), func() error { return r.runOnOutline(ctx, plan, written) })
-	}, func(journal swap.Journal) error {
-		if err := r.swap.SealOutline(&journal, written); err != nil {
-			return err
-		}
-		return r.copier.putInPlace(ctx, plan, journal, swap.Keeping)
-	})
-	return end, err
+	}()
+	written, err := r.buildOutline(ctx, plan, preview.common, walSizes)
+	if err != nil {
+		return end, diagnose.ToolFault(plan.dir(), source.Address(), err)
+	}
+	if _, err := r.finishCopy(ctx, plan, &journal); err != nil {
+		return end, err
+	}
+	if err := r.swap.SealOutline(&journal, written); err != nil {
+		return end, err
+	}
+	if err := r.exchange(ctx, plan, &journal); err != nil {
+		return end, err
+	}
+	sourceEnd := pg.Position{Timeline: remote.Lineage.Timeline, LSN: remote.Flushed}
+	if end, err = r.walFetcher.completeRewind(ctx, source, sourceEnd); err != nil {
+		return end, err
+	}
+	return end, r.commit(journal, swap.Keeping)
 }
 
 // planOutline checks the free space, and returns the used sizes of the local WAL files that
@@ -92,25 +101,34 @@ func (r *rewinder) planOutline(plan copyPlan, preview rewindPlan) (map[string]in
 	return sizes, r.swap.CheckOutlineSpace(plan.sites, walBytes, preview.Size-min(preview.Size, fetched*geometry.Segment))
 }
 
-// runOnOutline runs pg_rewind on an outline, and records what it writes.
-func (r *rewinder) runOnOutline(ctx context.Context, plan copyPlan, written swap.Written) error {
+// buildOutline creates an outline of the data, runs pg_rewind on it, and returns what that has written.
+func (r *rewinder) buildOutline(ctx context.Context, plan copyPlan, common commonWAL, walSizes map[string]int64) (swap.Written, error) {
+	if err := r.swap.Outline(ctx, plan.sites, walSizes); err != nil {
+		return nil, err
+	}
+	held, err := common.hold(plan.dir())
+	if err != nil {
+		return nil, err
+	}
+	defer held.close()
+	written := swap.Written{}
 	var count diagnose.WriteCount
-	err := r.runRewind(ctx, plan.dir(), plan.source, func(line string) {
+	err = r.runRewind(ctx, plan.dir(), plan.source, func(line string) {
 		if path, offset, size, found := diagnose.ReceivedChunk(line); found {
 			written.Add(path, offset, size)
 		}
 		count.Line(line)
-		r.copier.copies.line(line)
+		r.copies.line(line)
 	}, "--debug")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	// A write that is missing from the list would silently corrupt the data, so the list must agree
 	// with pg_rewind's own count.
 	if err := count.Check(); err != nil {
-		return r.notRewindable(plan.source, err)
+		return nil, r.notRewindable(plan.source, err)
 	}
-	return nil
+	return written, held.restore(r.cfg.account)
 }
 
 // completeRewind adds the WAL that rewound data needs to become consistent, and returns the end of

@@ -39,6 +39,6 @@ func (r *rewinder) canCloneQuickly(ctx context.Context, source pg.Upstream) bool
 	if size, err := r.swap.Size(ctx); err != nil || size > quickCloneSize || r.cfg.Rejoin.Then != RejoinClone {
 		return false
 	}
-	plan, err := r.copier.plan(ctx, source)
-	return err == nil && r.copier.checkSpace(ctx, plan) == nil
+	plan, err := r.plan(ctx, source)
+	return err == nil && r.checkSpace(ctx, plan) == nil
 }

@@ -69,39 +69,53 @@ func (c commonWAL) files(dataDir string) (paths []string, _ error) {
 	return paths, nil
 }
 
-// keep calls a function that runs pg_rewind on a data directory, and then restores the files with
-// common WAL that were deleted. It holds them open meanwhile, because pg_rewind would also delete a
-// copy within the directory. A crash loses them, but an interrupted rewind is never resumed anyway.
-func (c commonWAL) keep(user host.User, dataDir string, rewind func() error) error {
+// heldWAL has the files with common WAL open while pg_rewind runs, because pg_rewind would also delete
+// a copy within the directory. A crash loses them, but an interrupted rewind is never resumed anyway.
+type heldWAL struct {
+	files       []*os.File
+	segmentSize uint64
+}
+
+// hold opens the files with common WAL in a data directory. The caller must close the result.
+func (c commonWAL) hold(dataDir string) (heldWAL, error) {
 	paths, err := c.files(dataDir)
 	if err != nil {
-		return err
+		return heldWAL{}, err
 	}
-	files := make([]*os.File, len(paths))
-	for i, path := range paths {
-		if files[i], err = os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW, 0); err != nil { //nolint:gosec // the path is in a configured directory
-			return fmt.Errorf("%w: could not open the WAL that recovery needs: %w", pg.ErrRewindImpossible, err)
+	held := heldWAL{segmentSize: c.geometry.Segment}
+	for _, path := range paths {
+		file, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW, 0) //nolint:gosec // the path is in a configured directory
+		if err != nil {
+			held.close()
+			return heldWAL{}, fmt.Errorf("%w: could not open the WAL that recovery needs: %w", pg.ErrRewindImpossible, err)
 		}
-		defer files[i].Close() //nolint:errcheck // opened read-only
+		held.files = append(held.files, file)
 	}
-	if err := rewind(); err != nil {
-		return err
+	return held, nil
+}
+
+func (h heldWAL) close() {
+	for _, file := range h.files {
+		_ = file.Close() // It was opened read-only, and may be closed already.
 	}
-	for _, file := range files {
-		if err := c.restore(user, file); err != nil {
+}
+
+// restore writes back the files that pg_rewind has deleted.
+func (h heldWAL) restore(user host.User) error {
+	for _, file := range h.files {
+		if err := h.restoreFile(user, file); err != nil {
 			return fmt.Errorf("%w: could not restore %s after pg_rewind: %w", pg.ErrIncompleteCopy, file.Name(), err)
 		}
 	}
 	return nil
 }
 
-// restore writes an open segment back to its path if it was deleted.
-func (c commonWAL) restore(user host.User, file *os.File) error {
+func (h heldWAL) restoreFile(user host.User, file *os.File) error {
 	if exists, err := host.Exists(file.Name()); err != nil || exists {
 		return err
 	}
 	// The file is too short if the source removed it while pg_rewind was overwriting it.
-	content := make([]byte, c.geometry.Segment)
+	content := make([]byte, h.segmentSize)
 	if _, err := io.ReadFull(file, content); err != nil {
 		return err
 	}

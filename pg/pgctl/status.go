@@ -30,7 +30,6 @@ type observer struct {
 	*base
 	settings       *settingsRecord
 	config         *configuration
-	archiver       *archive.Archiver
 	archiveMonitor *archive.Monitor
 	subscriptions  *subscriptionKeeper
 	server         *server
@@ -96,7 +95,8 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	if row.Paused {
 		status.LowLimits = o.server.lowLimits(server)
 	}
-	return status, o.fill(&status, row)
+	err = o.fill(&status, row)
+	return status, err
 }
 
 // recovery returns the WAL replay progress of a starting server.
@@ -272,7 +272,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 		}
 		o.subscriptions.observe(row.Logical)
 		if _, exists := status.SlotsFrom[pg.ArchiveSlot]; exists {
-			if from := o.archiver.NoteUnarchived(row.Segment, status.Lineage.Begin(status.Timeline), status.Flushed); from > 0 {
+			if from := o.archiveMonitor.NoteUnarchived(row.Segment, status.Lineage.Begin(status.Timeline), status.Flushed); from > 0 {
 				status.SlotsFrom[pg.ArchiveSlot] = from
 			}
 		}

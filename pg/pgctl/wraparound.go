@@ -114,12 +114,3 @@ func (b *base) flushMarker(ctx context.Context, s *client.Session, content strin
 		}
 	}
 }
-
-// Before PostgreSQL 19, the members of all multixacts share a space of 2^32 entries, which can run
-// out long before the multixact IDs do. PostgreSQL does not report its use, but it fills the files of
-// pg_multixact/members in order. Autovacuum starts to reclaim the space when half of it is used.
-const (
-	minVersionWideMembers = 190000
-	memberSpaceBytes      = 5 << 32 // a transaction ID and a flag byte for each member
-	memberBytesThreshold  = memberSpaceBytes / 4 * 3
-)

@@ -136,6 +136,11 @@ func (c *Files) wanted(name, file string) string {
 	return wanted
 }
 
+// IsOn reports whether a value that PostgreSQL has accepted for a Boolean is true.
+func IsOn(value string) bool {
+	return slices.Contains([]string{"on", "1", "t", "tr", "tru", "true", "y", "ye", "yes"}, strings.ToLower(value))
+}
+
 // isOff reports whether PostgreSQL would parse value as a Boolean false.
 func isOff(value string) bool {
 	return slices.Contains([]string{"off", "of", "false", "fals", "fal", "fa", "f", "no", "n", "0"}, strings.ToLower(value))

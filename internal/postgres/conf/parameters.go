@@ -208,3 +208,11 @@ func Libraries(parameters map[string]string) string {
 // DefaultLocale is the locale of a new cluster. It handles case in all scripts, and sorts by code
 // point instead of by a language's rules, which change with the operating system.
 const DefaultLocale = "C.UTF-8"
+
+// Overlay returns a new map with the settings and their overrides.
+func Overlay(settings, overrides map[string]string) map[string]string {
+	merged := map[string]string{}
+	maps.Copy(merged, settings)
+	maps.Copy(merged, overrides)
+	return merged
+}

@@ -3,6 +3,7 @@ package diagnose
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"regexp"
 	"strings"
 
@@ -172,4 +173,19 @@ func Complaints(log string) []string {
 		}
 	}
 	return complaints
+}
+
+// maxProblemLength limits the size of a node's record.
+const maxProblemLength = 2000
+
+// Summarize joins as many problems as fit into maxProblemLength, and at least one.
+func Summarize(problems []string) string {
+	length := 0
+	for i, problem := range problems {
+		length += len(problem)
+		if i > 0 && length > maxProblemLength {
+			return fmt.Sprintf("%s; and %d more", strings.Join(problems[:i], "; "), len(problems)-i)
+		}
+	}
+	return strings.Join(problems, "; ")
 }

@@ -1,6 +1,8 @@
 package diagnose
 
 import (
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -55,4 +57,10 @@ func TestDiagnose(t *testing.T) {
 	found, _ := Message("FATAL:  could not access status of transaction 731",
 		"FATAL:  could not access status of transaction 731\nDETAIL:  Could not open file \"pg_xact/0000\": Too many open files.\n")
 	require.ErrorIs(t, found.Kind, pg.ErrResources)
+}
+
+func TestSummarizeLimitsTheLength(t *testing.T) {
+	t.Parallel()
+	require.Empty(t, Summarize(nil))
+	require.Less(t, len(Summarize(slices.Repeat([]string{strings.Repeat("x", 100)}, 1000))), 2*maxProblemLength)
 }

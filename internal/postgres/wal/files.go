@@ -43,7 +43,10 @@ func (f Files) reader(readAhead uint64) *Reader {
 			return nil, nil
 		}
 		offset := address % f.Geometry.Segment
-		pages := make([]byte, min(max(readAhead, size), f.Geometry.Segment-offset, (limit-address+size-1)/size*size))
+		wanted := max(readAhead, size)
+		restOfSegment := f.Geometry.Segment - offset
+		upToLimit := (limit - address + size - 1) / size * size // in whole pages
+		pages := make([]byte, min(wanted, restOfSegment, upToLimit))
 		err := ReadAt(f.Path(pg.LSN(address)), pages, int64(offset)) //nolint:gosec // less than the segment size
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, nil

@@ -1,4 +1,4 @@
-package pgctl
+package fitness
 
 import (
 	"cmp"
@@ -39,9 +39,6 @@ var hostParameters = append([]string{"recovery_min_apply_delay", "external_pid_f
 // maxParameterHashes limits the size of a node's record.
 const maxParameterHashes = 200
 
-// maxProblemLength limits the size of a node's record.
-const maxProblemLength = 2000
-
 // verdictLifetime is how long a failed check of unchanged settings is not repeated. The cause may be
 // elsewhere, such as a missing library.
 const verdictLifetime = 30 * time.Second
@@ -67,24 +64,12 @@ func (v *verdict) get(clk clock.Clock, inputs string, check func() ([]string, er
 	return problems, err
 }
 
-// summarize joins as many problems as fit into maxProblemLength, and at least one.
-func summarize(problems []string) string {
-	length := 0
-	for i, problem := range problems {
-		length += len(problem)
-		if i > 0 && length > maxProblemLength {
-			return fmt.Sprintf("%s; and %d more", strings.Join(problems[:i], "; "), len(problems)-i)
-		}
-	}
-	return strings.Join(problems, "; ")
-}
-
 // checkConfig returns the problems in the files on disk. A failover rewrites and reloads them, and may
 // restart the server.
-func (f *fitnessChecks) checkConfig(ctx context.Context, row fitnessRow, host string) ([]string, error) {
+func (f *Checker) checkConfig(ctx context.Context, row fitnessRow, host string) ([]string, error) {
 	var problems []string
-	for _, dir := range []string{f.cfg.DataDir, f.dataPath("pg_wal"), f.cfg.StateDir} {
-		if err := f.cfg.account.CheckWritable(dir); err != nil {
+	for _, dir := range []string{f.Config.DataDir, filepath.Join(f.Config.DataDir, "pg_wal"), f.Config.StateDir} {
+		if err := f.Config.User.CheckWritable(dir); err != nil {
 			problems = append(problems, fmt.Sprintf("directory %s is not writable: %v", dir, err))
 		}
 	}
@@ -93,7 +78,7 @@ func (f *fitnessChecks) checkConfig(ctx context.Context, row fitnessRow, host st
 		return nil, err
 	}
 	problems = append(problems, invalid...)
-	if rules := cmp.Or(f.gate.lastRejection(), row.InvalidRules); rules != "" {
+	if rules := cmp.Or(f.Server.RejectedRules(), row.InvalidRules); rules != "" {
 		problems = append(problems, fmt.Sprintf("invalid access rule in %s, %s", conf.HBAFile, rules))
 	}
 	if len(invalid) > 0 { // After a syntax error, the list of settings is incomplete.
@@ -103,8 +88,8 @@ func (f *fitnessChecks) checkConfig(ctx context.Context, row fitnessRow, host st
 	for _, s := range row.Settings {
 		parameters[s.Name] = s.Value
 	}
-	files := conf.Files{Config: f.cfg.files(""), Parameters: parameters}
-	if err := files.CheckTLS(host, f.clock.Now()); err != nil {
+	files := conf.Files{Config: f.Config, Parameters: parameters}
+	if err := files.CheckTLS(host, f.Clock.Now()); err != nil {
 		return append(problems, withoutRemedy(err)), nil // A trial would find the same files.
 	}
 	unstartable, err := f.tryChanges(row, parameters)
@@ -126,13 +111,13 @@ func withoutRemedy(err error) string {
 //
 // An error in pg_file_settings is only a suspicion. A session also looks up the objects that a setting
 // names, such as a text search configuration, and they may exist only in another database.
-func (f *fitnessChecks) invalidSettings(ctx context.Context, row fitnessRow) ([]string, error) {
+func (f *Checker) invalidSettings(ctx context.Context, row fitnessRow) ([]string, error) {
 	suspects := slices.DeleteFunc(slices.Clone(row.Settings), func(s fileSetting) bool { return s.Error == "" })
 	if len(suspects) == 0 {
 		return nil, nil
 	}
-	return f.parsed.get(f.clock, fmt.Sprint(suspects), func() ([]string, error) {
-		complaints, err := f.config.parseFiles(ctx, row.MainFile)
+	return f.parsed.get(f.Clock, fmt.Sprint(suspects), func() ([]string, error) {
+		complaints, err := f.Trials.ParseFiles(ctx, f.Config.DataDir, row.MainFile)
 		for i, complaint := range complaints {
 			complaints[i] = "invalid configuration" + locate(complaint, suspects) + ": " + complaint
 		}
@@ -151,20 +136,20 @@ func locate(complaint string, settings []fileSetting) string {
 }
 
 // tryChanges runs a trial start if the next start would differ from the last one.
-func (f *fitnessChecks) tryChanges(row fitnessRow, parameters map[string]string) ([]string, error) {
+func (f *Checker) tryChanges(row fitnessRow, parameters map[string]string) ([]string, error) {
 	var changes strings.Builder
 	for _, s := range row.Settings {
 		if s.Pending {
 			fmt.Fprintln(&changes, s.Name, s.Value)
 		}
 	}
-	parameters = overlay(map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}, parameters)
+	parameters = conf.Overlay(map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}, parameters)
 	for _, name := range tlsFileParameters {
-		if parameters[name] == "" || !isOn(parameters["ssl"]) {
+		if parameters[name] == "" || !conf.IsOn(parameters["ssl"]) {
 			continue
 		}
 		if !filepath.IsAbs(parameters[name]) {
-			parameters[name] = f.dataPath(parameters[name])
+			parameters[name] = filepath.Join(f.Config.DataDir, parameters[name])
 		}
 		var file unix.Stat_t
 		if err := unix.Stat(parameters[name], &file); err != nil || float64(file.Ctim.Nano())/1e9 > row.Started {
@@ -177,8 +162,8 @@ func (f *fitnessChecks) tryChanges(row fitnessRow, parameters map[string]string)
 	// A setting that needs no restart, such as min_wal_size, can also decide whether a start fails.
 	others := maps.Clone(parameters)
 	maps.DeleteFunc(others, func(name, _ string) bool { return conf.IsManaged(name) })
-	return f.tried.get(f.clock, changes.String()+conf.Lines(others), func() ([]string, error) {
-		err := f.config.tryStartIn(f.statePath("try-files"), parameters)
+	return f.tried.get(f.Clock, changes.String()+conf.Lines(others), func() ([]string, error) {
+		err := f.Trials.Start(filepath.Join(f.Config.StateDir, "try-files"), f.Config.DataDir, parameters)
 		if errors.Is(err, pg.ErrParameter) {
 			return []string{withoutRemedy(err)}, nil
 		}
@@ -188,13 +173,13 @@ func (f *fitnessChecks) tryChanges(row fitnessRow, parameters map[string]string)
 
 // parameterHashes returns pg.Fitness.Parameters. Values can contain secrets, so the hashes are too
 // short to confirm a guess.
-func (f *fitnessChecks) parameterHashes(settings []fileSetting) map[string]string {
+func (f *Checker) parameterHashes(settings []fileSetting) map[string]string {
 	hashes := map[string]string{}
 	for _, s := range settings {
 		switch {
 		case s.Name == "" || conf.IsManaged(s.Name) || slices.Contains(hostParameters, s.Name):
 		case filepath.Base(s.File) != conf.ManagedFile:
-			sum := sha256.Sum256([]byte(s.Name + "\x00" + strings.ReplaceAll(s.Value, f.cfg.DataDir, "")))
+			sum := sha256.Sum256([]byte(s.Name + "\x00" + strings.ReplaceAll(s.Value, f.Config.DataDir, "")))
 			hashes[s.Name] = hex.EncodeToString(sum[:2])
 		case hashes[s.Name] != "":
 			hashes[s.Name] = ""

@@ -1,9 +1,7 @@
-package pgctl
+package fitness
 
 import (
 	"errors"
-	"slices"
-	"strings"
 	"testing"
 
 	"github.com/benbjohnson/clock"
@@ -41,10 +39,4 @@ func TestVerdictLimitsRepetitions(t *testing.T) {
 	failure = errors.New("could not run")
 	require.True(t, runs("other"))
 	require.True(t, runs("other"), "an error is not a result")
-}
-
-func TestSummarizeLimitsTheLength(t *testing.T) {
-	t.Parallel()
-	require.Empty(t, summarize(nil))
-	require.Less(t, len(summarize(slices.Repeat([]string{strings.Repeat("x", 100)}, 1000))), 2*maxProblemLength)
 }

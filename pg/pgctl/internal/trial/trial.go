@@ -1,15 +1,16 @@
-package pgctl
+// Package trial has PostgreSQL's own binary test a configuration, without affecting a running server.
+package trial
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -23,16 +24,16 @@ import (
 )
 
 const (
-	// trialVersion is the first PostgreSQL version that supports postgres -C shared_memory_size.
+	// minVersion is the first PostgreSQL version that supports postgres -C shared_memory_size.
 	// Without it, a trial start could allocate any amount of memory next to a running server.
-	trialVersion = 150000
-	// maxTrialMemory limits the shared memory of a trial start, in MB.
-	maxTrialMemory = 512
-	// trialTimeout limits all runs of one trial. It is measured in real time, like the runs.
-	trialTimeout = 30 * time.Second
-	// maxTrialCustom is the number of custom parameters above which a trial omits them all.
+	minVersion = 150000
+	// maxMemory limits the shared memory of a trial start, in MB.
+	maxMemory = 512
+	// timeout limits all runs of one trial. It is measured in real time, like the runs.
+	timeout = 30 * time.Second
+	// maxCustom is the number of custom parameters above which a trial omits them all.
 	// PostgreSQL 15 needs quadratic time to read them, and extensions do not define that many.
-	maxTrialCustom = 1000
+	maxCustom = 1000
 )
 
 // isolation holds the settings that keep a trial away from the ports, files and logs of the real
@@ -52,30 +53,40 @@ var anySegmentSize = map[string]string{"min_wal_size": "2GB", "max_wal_size": "2
 // relativeTLSFile matches a complaint about a TLS file that may exist in the real data directory.
 var relativeTLSFile = regexp.MustCompile(`(certificate|key|list|parameters) (file|directory) "[^/]`)
 
-// tryStart returns pg.ErrParameter if parameters that are individually valid would still prevent
+// Runner runs trials with one installation of PostgreSQL.
+type Runner struct {
+	Programs process.Programs
+	Version  int // of the binaries, as server_version_num
+	// Lifetime interrupts the methods that have no context of their own.
+	Lifetime context.Context
+	Logger   *slog.Logger
+}
+
+// Start returns pg.ErrParameter if parameters that are individually valid would still prevent
 // the server from starting on this host, in combination with the configuration files of the data
-// directory like. It creates the scratch directory dir and does not remove it afterward. It ignores
+// directory like. It creates the scratch directory dir and removes it afterward. It ignores
 // failures that the trial itself may have caused.
 //
 // The trial starts a postmaster that has only a copy of the control file. The postmaster loads its
 // libraries and certificates, and creates its socket and shared memory. It then exits by itself,
 // because there is no WAL to recover.
-func (c *configuration) tryStart(dir, like string, parameters map[string]string) error {
-	if _, err := os.Stat(datadir.ControlPath(like)); c.cfg.version < trialVersion || errors.Is(err, os.ErrNotExist) {
+func (r Runner) Start(dir, like string, parameters map[string]string) (err error) {
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if _, err := os.Stat(datadir.ControlPath(like)); r.Version < minVersion || errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
-	settings, err := trialSettings(like, parameters)
+	settings, err := userSettings(like, parameters)
 	if err != nil {
 		return err
 	}
-	if err := makeScratchData(c.cfg.account, dir, like); err != nil {
+	if err := makeScratchData(r.Programs.User, dir, like); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(c.lifetime, trialTimeout)
+	ctx, cancel := context.WithTimeout(r.Lifetime, timeout)
 	defer cancel()
-	failure, err := trial{c.programs, dir}.run(ctx, settings)
-	if ctx.Err() != nil && c.lifetime.Err() == nil {
-		c.log.Warn("could not validate parameters", "error", "the trial start timed out")
+	failure, err := scratch{r.Programs, dir}.run(ctx, settings)
+	if ctx.Err() != nil && r.Lifetime.Err() == nil {
+		r.Logger.Warn("could not validate parameters", "error", "the trial start timed out")
 		return nil
 	}
 	if failure == nil {
@@ -83,7 +94,7 @@ func (c *configuration) tryStart(dir, like string, parameters map[string]string)
 	}
 	return &pg.FaultError{
 		Kind:   pg.ErrParameter,
-		Path:   c.cfg.BinDir,
+		Path:   r.Programs.BinDir,
 		Err:    errors.New("PostgreSQL would not start: " + failure.message),
 		Remedy: failure.remedy,
 	}
@@ -116,9 +127,9 @@ func makeScratchData(account host.User, dir, like string) error {
 	return nil
 }
 
-// trialSettings returns the user's settings for a server in dataDir, by name in lower case. It
+// userSettings returns the user's settings for a server in dataDir, by name in lower case. It
 // omits those that the controller would override.
-func trialSettings(dataDir string, parameters map[string]string) (map[string]string, error) {
+func userSettings(dataDir string, parameters map[string]string) (map[string]string, error) {
 	file, errFile := conf.ReadExpanded(filepath.Join(dataDir, conf.MainFile))
 	altered, err := host.ReadIfExists(filepath.Join(dataDir, conf.AutoFile))
 	settings := map[string]string{}
@@ -136,7 +147,7 @@ func trialSettings(dataDir string, parameters map[string]string) (map[string]str
 	for line := range strings.Lines(altered) {
 		set(conf.SplitSetting(line))
 	}
-	if builtIn := withoutCustom(settings); len(settings)-len(builtIn) > maxTrialCustom {
+	if builtIn := withoutCustom(settings); len(settings)-len(builtIn) > maxCustom {
 		settings = builtIn
 	}
 	settings["shared_preload_libraries"] = conf.Libraries(settings)
@@ -151,35 +162,23 @@ func withoutCustom(parameters map[string]string) map[string]string {
 	return builtIn
 }
 
-func overlay(settings, overrides map[string]string) map[string]string {
-	merged := map[string]string{}
-	maps.Copy(merged, settings)
-	maps.Copy(merged, overrides)
-	return merged
-}
-
-// isOn reports whether a value that PostgreSQL has accepted for a Boolean is true.
-func isOn(value string) bool {
-	return slices.Contains([]string{"on", "1", "t", "tr", "tru", "true", "y", "ye", "yes"}, strings.ToLower(value))
-}
-
 // startFailure describes why a server would not start.
 type startFailure struct{ message, remedy string }
 
-// trial runs PostgreSQL in a scratch directory.
-type trial struct {
+// scratch runs PostgreSQL in a scratch directory.
+type scratch struct {
 	programs process.Programs
 	dir      string
 }
 
 // run returns the reason why a server with these settings would not start, or nil if it finds none.
-func (t trial) run(ctx context.Context, settings map[string]string) (*startFailure, error) {
+func (t scratch) run(ctx context.Context, settings map[string]string) (*startFailure, error) {
 	if settings["ssl_passphrase_command"] != "" { // The command may need the real data directory, or prompt.
-		settings = overlay(settings, map[string]string{"ssl": "off"})
+		settings = conf.Overlay(settings, map[string]string{"ssl": "off"})
 	}
 	size, message, err := t.rehearse(ctx, settings)
 	if relativeTLSFile.MatchString(message) {
-		settings = overlay(settings, map[string]string{"ssl": "off"})
+		settings = conf.Overlay(settings, map[string]string{"ssl": "off"})
 		size, message, err = t.rehearse(ctx, settings)
 	}
 	switch {
@@ -189,7 +188,7 @@ func (t trial) run(ctx context.Context, settings map[string]string) (*startFailu
 		return t.classify(ctx, settings, message)
 	}
 	// The trial has replaced the settings for logging and memory, so they need checks of their own.
-	if dir := settings["log_directory"]; isOn(settings["logging_collector"]) && filepath.IsAbs(dir) {
+	if dir := settings["log_directory"]; conf.IsOn(settings["logging_collector"]) && filepath.IsAbs(dir) {
 		const writable = `if [ -e "$1" ]; then [ -d "$1" ] && [ -w "$1" ]; else [ -w "$2" ]; fi`
 		_, err := t.programs.Execute(ctx, process.Tool{Argv: []string{"/bin/sh", "-c", writable, "sh", dir, filepath.Dir(filepath.Clean(dir))}})
 		if _, failed := errors.AsType[*process.ToolError](err); failed {
@@ -207,13 +206,13 @@ func (t trial) run(ctx context.Context, settings map[string]string) (*startFailu
 
 // rehearse performs the steps of a start. It returns the size of the real server's shared memory
 // in MB, and the message with which a step failed, if any.
-func (t trial) rehearse(ctx context.Context, settings map[string]string) (size int64, message string, err error) {
+func (t scratch) rehearse(ctx context.Context, settings map[string]string) (size int64, message string, err error) {
 	if size, message, err = t.number(ctx, settings, "shared_memory_size"); message != "" || err != nil {
 		return 0, message, err
 	}
-	small := overlay(settings, smallMemory)
-	if size > maxTrialMemory {
-		if rest, failed, err := t.number(ctx, small, "shared_memory_size"); rest > maxTrialMemory || failed != "" || err != nil {
+	small := conf.Overlay(settings, smallMemory)
+	if size > maxMemory {
+		if rest, failed, err := t.number(ctx, small, "shared_memory_size"); rest > maxMemory || failed != "" || err != nil {
 			return size, "", err
 		}
 	}
@@ -226,7 +225,7 @@ func (t trial) rehearse(ctx context.Context, settings map[string]string) (size i
 }
 
 // classify decides whether the settings are responsible for the message of a failed step.
-func (t trial) classify(ctx context.Context, settings map[string]string, message string) (*startFailure, error) {
+func (t scratch) classify(ctx context.Context, settings map[string]string, message string) (*startFailure, error) {
 	if known, ok := diagnose.Trial(message); ok {
 		return &startFailure{message, known.Remedy}, nil
 	}
@@ -239,7 +238,7 @@ func (t trial) classify(ctx context.Context, settings map[string]string, message
 	maps.DeleteFunc(extensions, func(name, _ string) bool {
 		return !strings.Contains(name, ".") && name != "shared_preload_libraries" && name != "dynamic_library_path"
 	})
-	if _, still, err := t.rehearse(ctx, overlay(extensions, anySegmentSize)); still != "" || err != nil {
+	if _, still, err := t.rehearse(ctx, conf.Overlay(extensions, anySegmentSize)); still != "" || err != nil {
 		return nil, err
 	}
 	return &startFailure{message, "correct Config.Parameters"}, nil
@@ -248,7 +247,7 @@ func (t trial) classify(ctx context.Context, settings map[string]string, message
 var numberLine = regexp.MustCompile(`(?m)^\d+$`)
 
 // number returns the value of an integer parameter without starting the server.
-func (t trial) number(ctx context.Context, settings map[string]string, name string) (value int64, message string, err error) {
+func (t scratch) number(ctx context.Context, settings map[string]string, name string) (value int64, message string, err error) {
 	output, message, err := t.postgres(ctx, settings, "-C", name)
 	if message != "" || err != nil {
 		return 0, message, err
@@ -260,8 +259,8 @@ func (t trial) number(ctx context.Context, settings map[string]string, name stri
 }
 
 // postgres runs the server's binary. If it fails, message is its explanation.
-func (t trial) postgres(ctx context.Context, settings map[string]string, args ...string) (output, message string, err error) {
-	content := conf.Lines(overlay(settings, isolation))
+func (t scratch) postgres(ctx context.Context, settings map[string]string, args ...string) (output, message string, err error) {
+	content := conf.Lines(conf.Overlay(settings, isolation))
 	if err := t.programs.User.WriteFile(filepath.Join(t.dir, conf.MainFile), []byte(content)); err != nil {
 		return "", "", err
 	}
@@ -278,17 +277,4 @@ func (t trial) postgres(ctx context.Context, settings map[string]string, args ..
 		message = cmp.Or(diagnose.Complaint(output), message)
 	}
 	return output, cmp.Or(message, err.Error()), nil
-}
-
-// tryNewServer is like tryStart for a node without data. It runs initdb in a temporary directory
-// first.
-func (f *bootstrapper) tryNewServer(dir string, parameters map[string]string) error {
-	data := filepath.Join(dir, "data")
-	if err := f.cfg.account.MakeDir(data, 0o700); err != nil {
-		return err
-	}
-	if _, err := f.programs.Run(f.lifetime, "", "initdb", append(f.initArgs(f.lifetime, data), "--no-sync")...); err != nil {
-		return nil //nolint:nilerr // CheckInit reports this error
-	}
-	return f.config.tryStart(filepath.Join(dir, "start"), data, parameters)
 }

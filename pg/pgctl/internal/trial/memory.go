@@ -1,10 +1,12 @@
-package pgctl
+package trial
 
 import (
 	"fmt"
 	"io/fs"
 	"strconv"
 	"strings"
+
+	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
 // memoryNeed describes the shared memory of a server. All sizes are in kB.
@@ -40,12 +42,12 @@ func (n memoryNeed) check(root fs.FS) *startFailure {
 		pageSize = n.hugePageSize
 		pages = read(dir+"nr_hugepages") + read(dir+"nr_overcommit_hugepages")
 	}
-	triesHugePages := n.hugePages == "" || strings.EqualFold(n.hugePages, "try") || isOn(n.hugePages)
+	triesHugePages := n.hugePages == "" || strings.EqualFold(n.hugePages, "try") || conf.IsOn(n.hugePages)
 	fits := n.size <= pages*pageSize
 	switch {
 	case triesHugePages && fits:
 		return nil
-	case isOn(n.hugePages):
+	case conf.IsOn(n.hugePages):
 		return &startFailure{
 			fmt.Sprintf("huge_pages = on requires %d MB in huge pages, but this host has reserved %d MB", n.size>>10, pages*pageSize>>10),
 			"reserve enough huge pages (vm.nr_hugepages), or set huge_pages = try",

@@ -1,12 +1,10 @@
-package pgctl
+package fitness
 
 import (
 	"context"
 	"encoding/json"
 	"fmt"
 	"math/bits"
-	"slices"
-	"strings"
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/client"
@@ -22,8 +20,17 @@ const (
 	preparedAgeThreshold = time.Hour
 )
 
-// maintenanceState is the state of a running server as returned by inspectMaintenance.
-type maintenanceState struct {
+// Before PostgreSQL 19, the members of all multixacts share a space of 2^32 entries, which can run
+// out long before the multixact IDs do. PostgreSQL does not report its use, but it fills the files of
+// pg_multixact/members in order. Autovacuum starts to reclaim the space when half of it is used.
+const (
+	minVersionWideMembers = 190000
+	memberSpaceBytes      = 5 << 32 // a transaction ID and a flag byte for each member
+	memberBytesThreshold  = memberSpaceBytes / 4 * 3
+)
+
+// Maintenance is the state of a running server as returned by InspectMaintenance.
+type Maintenance struct {
 	Standby bool        `json:"standby"`
 	Version int         `json:"version"`
 	Slots   resourceUse `json:"slots"`   // max_replication_slots
@@ -60,8 +67,8 @@ type preparedTransaction struct {
 	Since time.Time `json:"since"`
 }
 
-// inspectMaintenance queries the state of a server.
-func inspectMaintenance(ctx context.Context, s *client.Session) (found maintenanceState, err error) {
+// InspectMaintenance queries the state of a server.
+func InspectMaintenance(ctx context.Context, s *client.Session) (found Maintenance, err error) {
 	row, err := s.Row(ctx, maintenanceQuery)
 	if err != nil {
 		return found, err
@@ -117,7 +124,7 @@ FROM (SELECT pg_is_in_recovery() AS recovery,
     ELSE pg_current_wal_flush_lsn() END AS at) r`
 
 // Warnings returns one message for each problem that an operator should know about.
-func (s maintenanceState) Warnings(now time.Time) (warnings []pg.Warning) {
+func (s Maintenance) Warnings(now time.Time) (warnings []pg.Warning) {
 	if s.Slots.Used >= s.Slots.Max {
 		warnings = append(warnings, warn.SlotsExhausted.Newf("all %d replication slots are in use, so no further replica, backup or subscription can connect. "+
 			"Drop unneeded slots (see pg_replication_slots), or raise max_replication_slots", s.Slots.Max))
@@ -158,18 +165,6 @@ func (s maintenanceState) Warnings(now time.Time) (warnings []pg.Warning) {
 // minVersionStandbyDecoding is the first PostgreSQL version that supports logical slots on a
 // standby.
 const minVersionStandbyDecoding = 160000
-
-// retainedWarnings returns a warning about the directories that Retain has kept, if there are any.
-func retainedWarnings(alongside, inside []string) []pg.Warning {
-	if len(alongside)+len(inside) == 0 {
-		return nil
-	}
-	text := "discarded data is retained in " + strings.Join(slices.Concat(alongside, inside), ", ") + "; remove it when it is no longer needed"
-	if len(inside) > 0 {
-		text += ". Until then, this node is re-cloned instead of rewound"
-	}
-	return warn.DiscardedData.Each(text)
-}
 
 // approxSize rounds a size down to a power of two, so that a warning rarely changes while the size
 // grows.

@@ -1,4 +1,4 @@
-package pgctl
+package trial
 
 import (
 	"testing"
