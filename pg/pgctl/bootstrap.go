@@ -54,10 +54,7 @@ func (f *bootstrapper) initdb(ctx context.Context) error {
 	}
 	// Write the managed settings before the first start, so that the control file records the
 	// parameter values that standbys are checked against.
-	if _, err := f.config.prepare(func(s *conf.State) {
-		s.Upstream = pg.Upstream{}
-		s.GateOpen = false
-	}); err != nil {
+	if err := f.config.prepareIsolated(); err != nil {
 		return err
 	}
 	if err := f.role.createRole(ctx, true); err != nil {
@@ -134,10 +131,7 @@ func (f *bootstrapper) adoptData(ctx context.Context, configFile string) error {
 	if err := f.keepFormer(configFile); err != nil {
 		return err
 	}
-	if _, err := f.config.prepare(func(s *conf.State) {
-		s.Upstream = pg.Upstream{}
-		s.GateOpen = false
-	}); err != nil {
+	if err := f.config.prepareIsolated(); err != nil {
 		return err
 	}
 	if !f.roles {

@@ -10,7 +10,6 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/postgres/client"
-	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/diagnose"
 	"github.com/pghad/pghad/internal/postgres/host"
@@ -427,11 +426,7 @@ func (c *copier) configureCopy() error {
 	if err := c.data.removePlaceholdersIfAny(); err != nil {
 		return err
 	}
-	_, err := c.config.prepare(func(s *conf.State) {
-		s.Upstream = pg.Upstream{}
-		s.GateOpen = false
-	})
-	return err
+	return c.config.prepareIsolated()
 }
 
 // minRecovery returns the minimum recovery point: the source's WAL position after the copy.

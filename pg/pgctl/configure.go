@@ -89,6 +89,15 @@ func (c *configuration) prepare(edit func(*conf.State)) (conf.State, error) {
 	return s, c.archiver.Permit(c.server.serving)
 }
 
+// prepareIsolated writes the settings for new data, with no upstream and with client access closed.
+func (c *configuration) prepareIsolated() error {
+	_, err := c.prepare(func(s *conf.State) {
+		s.Upstream = pg.Upstream{}
+		s.GateOpen = false
+	})
+	return err
+}
+
 // finishChange completes an interrupted settings change. Until then, the new settings exist only in
 // the state file or the configuration files. A caller could see the old values, and a later reload
 // or restart would apply the new ones unexpectedly.

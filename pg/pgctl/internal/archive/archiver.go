@@ -99,7 +99,7 @@ func (a *Archiver) isStandby() (bool, error) {
 }
 
 // permitPath returns the path of the permit file, without which the archive command refuses to
-// run. The file contains either unlimited or the Unix time at which the permission expires.
+// run. The file contains either the constant unlimited or the Unix time at which the permission expires.
 func (a *Archiver) permitPath() string { return a.statePath("archive.permit") }
 
 // ServerCommand returns the archive_command, which checks the working directory and the permit, and
@@ -166,8 +166,7 @@ func (a *Archiver) Permit(serving func() bool) error {
 	return a.cfg.User.WriteFile(a.permitPath(), []byte(permitText(until)))
 }
 
-// Forbid revokes the permission to archive. It does not wait for a running archive
-// command.
+// Forbid revokes the permission to archive. It does not wait for a running archive command.
 func (a *Archiver) Forbid() error {
 	if !a.Enabled() {
 		return nil
@@ -178,8 +177,7 @@ func (a *Archiver) Forbid() error {
 	return nil
 }
 
-// forbidQuickly calls Forbid with a short timeout, because a hung file system
-// must not delay a shutdown.
+// forbidQuickly calls Forbid with a short timeout, because a hung file system must not delay a shutdown.
 func (a *Archiver) forbidQuickly() {
 	done := make(chan struct{})
 	a.tasks.Go(func() {

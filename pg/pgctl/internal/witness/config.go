@@ -22,8 +22,8 @@ import (
 	"github.com/pghad/pghad/pg/pgctl/internal/walstore"
 )
 
-// Config configures a witness. Fields without a comment are documented in pgctl.WitnessConfig, which
-// also applies their defaults.
+// Config configures a witness. Fields without a comment are documented in pgctl.WitnessConfig. Their
+// defaults must have been applied.
 type Config struct {
 	Dir        string
 	StateDir   string
