@@ -94,6 +94,7 @@ func (c *cluster) restoreStore(on *node) {
 const singleNode = `cluster: orders
 node: db1
 bootstrap: true
+single_node: true
 dcs:
   type: embedded
   endpoints: [http://127.0.0.1:2379]
