@@ -80,9 +80,12 @@ func recordRepair(ctx context.Context, cfg *config.Config, server *etcdserver.Et
 	if err == nil {
 		err = json.Unmarshal(data, &request)
 	}
-	keys, invalid := record.NewKeys(cfg.Namespace, cfg.Cluster)
-	if err := errors.Join(err, invalid); err != nil {
+	if err != nil {
 		return fmt.Errorf("could not read %s: %w", path, err)
+	}
+	keys, err := record.NewKeys(cfg.Namespace, cfg.Cluster)
+	if err != nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
@@ -214,10 +217,16 @@ type peerTLS struct {
 
 // handshake inspects the TLS configuration at a member's peer URL, and sends no data.
 func handshake(ctx context.Context, cfg *config.Config, security *tls.Config, peerURL string) (found peerTLS, err error) {
-	peer, invalid := url.Parse(peerURL)
-	bundle, unread := os.ReadFile(cfg.DCS.TLS.CAFile)
+	peer, err := url.Parse(peerURL)
+	if err != nil {
+		return found, err
+	}
+	bundle, err := os.ReadFile(cfg.DCS.TLS.CAFile)
+	if err != nil {
+		return found, err
+	}
 	own, err := tls.LoadX509KeyPair(cfg.DCS.TLS.CertFile, cfg.DCS.TLS.KeyFile)
-	if err := errors.Join(invalid, unread, err); err != nil {
+	if err != nil {
 		return found, err
 	}
 	dialer := tls.Dialer{Config: &tls.Config{
