@@ -1,19 +1,14 @@
 package cli
 
 import (
-	"context"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/setup"
-	"github.com/pghad/pghad/internal/osuser"
-	"github.com/pghad/pghad/internal/shellword"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 // bundleFlags holds the flags of the commands that write bundles on an existing node.
@@ -28,16 +23,16 @@ func (f *bundleFlags) add(cmd *cobra.Command) {
 	addSSHFlag(cmd, &f.ssh)
 }
 
-func (f *bundleFlags) open() (setup.Place, *setup.Issuer, error) {
+// installer returns the Installer for the node that the flags select.
+func (f *bundleFlags) installer(a *app) (*setup.Installer, error) {
 	place, err := setup.NewPlace(f.file, "")
 	if err != nil {
-		return place, nil, setupError(err)
+		return nil, setup.WithExitCode(err)
 	}
-	issuer, err := setup.OpenIssuer(place)
-	if err != nil {
-		return place, nil, setupError(err)
-	}
-	return place, issuer, nil
+	installer := a.installer(place)
+	installer.BundleDir = f.dir
+	installer.SSH = f.ssh
+	return installer, nil
 }
 
 func (a *app) bundle() *cobra.Command {
@@ -69,17 +64,21 @@ is lost, see pghad rotate ca.`,
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		a.begun = true
 		name, address, _ := strings.Cut(args[0], "=")
-		var topology topologyFlags
+		var placement setup.Placement
 		if cmd.Flags().Changed("witness") {
-			topology.witness = &witness
+			placement.Witness = &witness
 		}
 		if cmd.Flags().Changed("zone") {
 			if err := record.ValidName("zone", zone); err != nil {
-				return &usageError{fmt.Errorf("invalid --zone: %w", err)}
+				return task.Usage(fmt.Errorf("invalid --zone: %w", err))
 			}
-			topology.zone = zone
+			placement.Zone = zone
 		}
-		return a.runBundle(cmd.Context(), flags, topology, setup.Node{Name: name, Address: address})
+		installer, err := flags.installer(a)
+		if err != nil {
+			return err
+		}
+		return installer.Bundle(cmd.Context(), setup.Node{Name: name, Address: address}, placement)
 	}
 	flags.add(cmd)
 	cmd.Flags().BoolVar(&witness, "witness", false, "make the new node a witness, which stores only WAL and never becomes the primary")
@@ -87,119 +86,6 @@ is lost, see pghad rotate ca.`,
 	return cmd
 }
 
-func (a *app) runBundle(ctx context.Context, flags bundleFlags, topology topologyFlags, node setup.Node) error {
-	place, issuer, err := flags.open()
-	if err != nil {
-		return err
-	}
-	members := refreshMembers(ctx, place, &issuer.Cluster)
-	if node.Address == "" {
-		if node, err = issuer.Cluster.Known(node.Name); err != nil {
-			return setupError(fmt.Errorf("%w; specify NODE=ADDRESS to add a new node", err))
-		}
-	}
-	records, readErr := a.nodeRecords(ctx, place)
-	issuer.LearnRevocations(records)
-	layout, err := topology.apply(&issuer.Cluster, node.Name, records, readErr)
-	if err != nil {
-		return err
-	}
-	if err := issuer.Cluster.Add(node); err != nil {
-		return setupError(err)
-	}
-	if err := checkJoin(members, issuer.Cluster, node); err != nil {
-		return err
-	}
-	nodes := []setup.Node{node}
-	if flags.ssh {
-		if err := a.checkSSH(ctx, place, flags.dir, nodes, issuer.Node()); err != nil {
-			return err
-		}
-	}
-	bundles, err := issuer.Bundles(ctx, nodes, time.Now())
-	if err != nil {
-		return setupError(err)
-	}
-	bundles[0].SetsZone = topology.zone != ""
-	paths, undo, err := a.writeBundles(flags.dir, bundles)
-	if err != nil {
-		return err
-	}
-	if err := issuer.Save(); err != nil {
-		undo()
-		return setupError(err)
-	}
-	a.warnAboutZones(issuer.Cluster, layout)
-	commands := joinCommands(nodes, paths, issuer.Node())
-	if flags.ssh {
-		return a.installBundles(ctx, nodes, commands, nil)
-	}
-	return a.print(paths[0] + " was created. It contains a private key, so this command installs it and then deletes it:\n" + indented(commands))
+func addSSHFlag(cmd *cobra.Command, value *bool) {
+	cmd.Flags().BoolVar(value, "ssh", false, "also install each bundle, with ssh and as the user who ran sudo")
 }
-
-func bundlePath(dir, node string) string { return filepath.Join(dir, node+".bundle") }
-
-// checkBundlePaths returns an error if the bundle of any of the nodes already exists.
-func checkBundlePaths(dir string, nodes []setup.Node) error {
-	var found []string
-	for _, node := range nodes {
-		if _, err := osuser.Access(bundlePath(dir, node.Name), os.Lstat); err == nil {
-			found = append(found, shellword.Quote(bundlePath(dir, node.Name)))
-		}
-	}
-	if len(found) == 0 {
-		return nil
-	}
-	return setupError(fmt.Errorf("%s %w; nothing was changed; if the earlier bundles are installed or no longer needed, run: rm %s",
-		found[0], setup.ErrExists, strings.Join(found, " ")))
-}
-
-// writeBundles writes either all bundles or none, readable by the user who ran sudo. The returned
-// function removes them.
-func (a *app) writeBundles(dir string, bundles []setup.Bundle) (paths []string, undo func(), err error) {
-	var written []string
-	undo = func() {
-		for _, path := range written {
-			_ = osuser.AsRoot(func() error { return os.Remove(path) }) // The caller reports the original error.
-		}
-	}
-	for _, bundle := range bundles {
-		path := bundlePath(dir, bundle.Node)
-		data, err := bundle.Encode()
-		if err == nil {
-			err = setup.WritePrivate(path, data, a.Env)
-		}
-		if err != nil {
-			undo()
-			return nil, nil, setupError(err)
-		}
-		written = append(written, path)
-	}
-	return written, undo, nil
-}
-
-// joinCommands returns the joinCommand of each node.
-func joinCommands(nodes []setup.Node, paths []string, self string) (commands []string) {
-	for i, node := range nodes {
-		commands = append(commands, joinCommand(node, paths[i], self, ""))
-	}
-	return commands
-}
-
-// joinCommand returns the command that installs a bundle, with the given quoted options of pghad
-// join. It deletes every copy of the bundle, unless it fails and must be repeated.
-func joinCommand(node setup.Node, path, self, options string) string {
-	install := func(path string) string {
-		return "sudo pghad join " + shellword.Quote(path) + options + " && rm " + shellword.Quote(path)
-	}
-	if node.Name == self {
-		return install(path)
-	}
-	target := node.Address + ":"
-	if strings.Contains(node.Address, ":") { // scp treats the text before a colon as the host
-		target = shellword.Quote("[" + node.Address + "]:")
-	}
-	return fmt.Sprintf("scp %s %s && ssh -t %s %s && rm %[1]s", shellword.Quote(path), target, node.Address, shellword.Quote(install(filepath.Base(path))))
-}
-
-func indented(commands []string) string { return "  " + strings.Join(commands, "\n  ") + "\n" }

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 func (a *app) check() *cobra.Command {
@@ -62,7 +63,7 @@ and 3 if the test fails.`,
 				fmt.Fprintln(a.Out, "warning: "+warning.String())
 			}
 			if errors.Is(err, preflight.ErrStoreUnavailable) {
-				return &outcomeError{code: ExitFailed, err: err}
+				return task.Failed(err)
 			}
 			if err != nil {
 				return err
@@ -82,7 +83,7 @@ func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time
 	defer cancel()
 	segment, err := preflight.CheckArchive(ctx, cfg)
 	if errors.Is(err, errors.ErrUnsupported) {
-		return &outcomeError{code: ExitRefused, err: err}
+		return task.Refused(err)
 	}
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 // Streams holds the standard streams and the environment of one invocation.
@@ -52,7 +53,7 @@ type failure struct {
 
 // printFailure prints a failure object, so that a consumer of JSON or YAML always gets a document.
 func (a *app) printFailure(command *cobra.Command, err error) {
-	if _, usage := errors.AsType[*usageError](err); usage || err == nil || a.printed {
+	if _, usage := errors.AsType[*task.UsageError](err); usage || err == nil || a.printed {
 		return
 	}
 	output := command.Flags().Lookup("output")

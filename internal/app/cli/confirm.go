@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/term"
 
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -31,7 +32,7 @@ func (a *app) checkCanConfirm(yes bool) error {
 	if yes || a.terminal() {
 		return nil
 	}
-	return &usageError{errors.New("cannot prompt for confirmation without a terminal; use --yes")}
+	return task.Usage(errors.New("cannot prompt for confirmation without a terminal; use --yes"))
 }
 
 // confirm prompts on the terminal. It returns nil if the user confirms, and otherwise an error that
@@ -69,30 +70,31 @@ func (a *app) ask(ctx context.Context, prompt string, refuses func(answer string
 		case <-ctx.Done():
 			a.sayf("")
 		}
-		return &outcomeError{code: ExitRefused, err: errors.New("not confirmed; nothing was changed")}
+		return task.Refused(errors.New("not confirmed; nothing was changed"))
 	}
-}
-
-// stopReason returns the reason why ctx is done: its cause, or "interrupted" if it was canceled.
-func stopReason(ctx context.Context) error {
-	if cause := context.Cause(ctx); !errors.Is(cause, context.Canceled) {
-		return cause
-	}
-	return errors.New("interrupted")
 }
 
 // by returns the user@host that is recorded as the author of a change.
 func (a *app) by() string {
-	name := ""
-	for _, variable := range a.Env {
-		key, value, _ := strings.Cut(variable, "=")
-		if key == "USER" {
-			name = value
-		}
+	host, _ := os.Hostname() // It is empty after an error.
+	return cmp.Or(task.Getenv(a.Env, "USER"), "unknown") + "@" + cmp.Or(host, "unknown")
+}
+
+// ui implements task.UI on the streams of an invocation.
+type ui struct {
+	app *app
+	yes bool // the user has agreed in advance
+}
+
+func (u ui) Sayf(format string, args ...any) { u.app.sayf(format, args...) }
+func (u ui) Print(text string) error         { return u.app.print(text) }
+
+func (u ui) Confirm(ctx context.Context, question string, notes ...string) error {
+	if u.yes {
+		return nil
 	}
-	host, err := os.Hostname()
-	if err != nil {
-		host = ""
+	for _, note := range notes {
+		u.Sayf("%s", note)
 	}
-	return cmp.Or(name, "unknown") + "@" + cmp.Or(host, "unknown")
+	return u.app.confirm(ctx, question)
 }

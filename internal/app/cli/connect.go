@@ -17,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
 )
@@ -88,9 +89,9 @@ database and password.`,
 			case !known && cmd.Flags().Changed("driver"):
 				names := slices.AppendSeq(slices.Collect(maps.Keys(drivers)), maps.Keys(driverAliases))
 				slices.Sort(names)
-				return &usageError{fmt.Errorf("invalid --driver %q: expected one of %s", driver, strings.Join(names, ", "))}
+				return task.Usage(fmt.Errorf("invalid --driver %q: expected one of %s", driver, strings.Join(names, ", ")))
 			case indirect && needsDirect:
-				return &usageError{errors.New("a connection through the proxy or PgBouncer cannot be combined with --node, --role or --driver subscription")}
+				return task.Usage(errors.New("a connection through the proxy or PgBouncer cannot be combined with --node, --role or --driver subscription"))
 			}
 			c, servers, err := a.findServers(cmd.Context(), flags)
 			if err != nil {
@@ -99,7 +100,7 @@ database and password.`,
 			note := format.note
 			switch {
 			case c.json && (known || indirect):
-				return &usageError{errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output")}
+				return task.Usage(errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output"))
 			case proxied:
 				servers = servers.throughProxy()
 				note = "this string needs pghad proxy on the application's host; see /usr/share/doc/pghad/docs/applications.md#the-proxy"
@@ -169,7 +170,7 @@ type servers struct {
 func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, servers, error) {
 	session := map[string]string{"primary": "read-write", "replica": "standby", "any": "any"}[flags.role]
 	if session == "" {
-		return nil, servers{}, &usageError{fmt.Errorf("invalid --role %q: expected primary, replica or any", flags.role)}
+		return nil, servers{}, task.Usage(fmt.Errorf("invalid --role %q: expected primary, replica or any", flags.role))
 	}
 	c, err := a.open(ctx, flags.clientFlags)
 	if err != nil {

@@ -11,7 +11,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -112,11 +111,11 @@ func TestDriverStrings(t *testing.T) {
 	require.Equal(t, []string{"shop:eu", "a&b+", "shop:eu"}, []string{parsed.User, parsed.Password, parsed.Database})
 }
 
-// TestExamplesNameADriver verifies that the manual, the help and the output of init show only
-// connection strings that detect a dead host. The string without --driver does not.
+// TestExamplesNameADriver verifies that the manual shows only connection strings that detect a dead
+// host. The string without --driver does not.
 func TestExamplesNameADriver(t *testing.T) {
 	t.Parallel()
-	texts := map[string]string{"init": nextSteps(setup.Place{File: setup.DefaultFile}, nil)}
+	texts := map[string]string{}
 	for _, pattern := range []string{"README.md", "docs/*.md", "examples/*/README.md"} {
 		files, err := filepath.Glob("../../../" + pattern)
 		require.NoError(t, err)

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/demo"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 func (a *app) demo() *cobra.Command {
@@ -84,21 +85,21 @@ func (a *app) demoSweep() *cobra.Command {
 func (a *app) runDemo(ctx context.Context, options demo.Options) error {
 	switch {
 	case options.Script != "" && !slices.Contains(demo.Scripts(), options.Script):
-		return &usageError{fmt.Errorf("invalid --script %q: expected one of %s", options.Script, strings.Join(demo.Scripts(), ", "))}
+		return task.Usage(fmt.Errorf("invalid --script %q: expected one of %s", options.Script, strings.Join(demo.Scripts(), ", ")))
 	case options.Sabotage != "" && !slices.Contains(demo.Sabotages(), options.Sabotage):
-		return &usageError{fmt.Errorf("invalid --sabotage %q: expected one of %s", options.Sabotage, strings.Join(demo.Sabotages(), ", "))}
+		return task.Usage(fmt.Errorf("invalid --sabotage %q: expected one of %s", options.Sabotage, strings.Join(demo.Sabotages(), ", ")))
 	case !slices.Contains(demo.DCSKinds(), options.DCS):
-		return &usageError{fmt.Errorf("invalid --dcs %q: expected one of %s", options.DCS, strings.Join(demo.DCSKinds(), ", "))}
+		return task.Usage(fmt.Errorf("invalid --dcs %q: expected one of %s", options.DCS, strings.Join(demo.DCSKinds(), ", ")))
 	case options.DCSMembers != 1 && options.DCSMembers != 3:
-		return &usageError{fmt.Errorf("invalid --dcs-members %d: expected 1 or 3", options.DCSMembers)}
+		return task.Usage(fmt.Errorf("invalid --dcs-members %d: expected 1 or 3", options.DCSMembers))
 	case options.DCSMembers != 1 && options.DCS != demo.DCSEtcd && options.DCS != demo.DCSZooKeeper:
-		return &usageError{fmt.Errorf("--dcs-members %d requires --dcs %s or %s; the %s store always has one member", options.DCSMembers, demo.DCSEtcd, demo.DCSZooKeeper, options.DCS)}
+		return task.Usage(fmt.Errorf("--dcs-members %d requires --dcs %s or %s; the %s store always has one member", options.DCSMembers, demo.DCSEtcd, demo.DCSZooKeeper, options.DCS))
 	case options.Mode != demo.ModeQuorum && options.Mode != demo.ModeAsync:
-		return &usageError{fmt.Errorf("invalid --mode %q: expected %s or %s", options.Mode, demo.ModeQuorum, demo.ModeAsync)}
+		return task.Usage(fmt.Errorf("invalid --mode %q: expected %s or %s", options.Mode, demo.ModeQuorum, demo.ModeAsync))
 	case demo.NeedsHAProxy(options.Script) && !options.HAProxy:
-		return &usageError{fmt.Errorf("--script %s requires --haproxy", options.Script)}
+		return task.Usage(fmt.Errorf("--script %s requires --haproxy", options.Script))
 	case options.Script == "" && (options.JSON || options.Sabotage != ""):
-		return &usageError{errors.New("--json and --sabotage require --script")}
+		return task.Usage(errors.New("--json and --sabotage require --script"))
 	}
 	options.Stdout = a.Out
 	options.Stderr = a.Err

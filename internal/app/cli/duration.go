@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 var errInvalidDuration = errors.New("invalid duration")
@@ -47,4 +49,12 @@ func readDuration(text string) (time.Duration, error) {
 		return 0, fmt.Errorf("%w %q; use a value like 90s or 5m", errInvalidDuration, text)
 	}
 	return read, nil
+}
+
+// checkTimeout rejects a negative --timeout. Zero selects the command's default.
+func checkTimeout(timeout time.Duration) error {
+	if timeout < 0 {
+		return task.Usage(fmt.Errorf("invalid --timeout %s: must be positive", timeout))
+	}
+	return nil
 }

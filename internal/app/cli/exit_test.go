@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 // TestInterruptedWait verifies that an interrupt after a request was stored is not reported as
@@ -34,17 +35,17 @@ func TestExitCode(t *testing.T) {
 		code int
 		said string
 	}{
-		{nil, ExitDone, ""},
-		{&usageError{errors.New("unknown flag")}, ExitUsage, "pghad: unknown flag; see pghad --help\n"},
-		{fmt.Errorf("load: %w", problem), ExitUsage, "f:1:2: k: is wrong\n"},
-		{fmt.Errorf("node a: %w: hands off", ha.ErrForeignData), ExitUsage, "pghad: node a: data directory belongs to another cluster: hands off\n"},
-		{fmt.Errorf("write: %w", dcs.ErrAmbiguous), ExitUnknown, "pghad: write: outcome unknown\n"},
-		{fmt.Errorf("write: %w", dcs.ErrConflict), ExitRefused, "pghad: write: transaction condition failed\n"},
-		{fmt.Errorf("read: %w", dcs.ErrUnavailable), ExitFailed, "pghad: read: store unavailable\n"},
-		{fmt.Errorf("switchover %w: maintenance", admin.ErrRefused), ExitRefused, "pghad: switchover refused: maintenance\n"},
-		{fmt.Errorf("write: %w: %w", dcs.ErrAmbiguous, admin.ErrRefused), ExitUnknown, "pghad: write: outcome unknown: refused\n"},
-		{&outcomeError{code: ExitUnknown, err: errors.New("it goes on")}, ExitUnknown, "pghad: it goes on\n"},
-		{errors.New("anything else"), ExitFailed, "pghad: anything else\n"},
+		{nil, task.ExitDone, ""},
+		{task.Usage(errors.New("unknown flag")), task.ExitUsage, "pghad: unknown flag; see pghad --help\n"},
+		{fmt.Errorf("load: %w", problem), task.ExitUsage, "f:1:2: k: is wrong\n"},
+		{fmt.Errorf("node a: %w: hands off", ha.ErrForeignData), task.ExitUsage, "pghad: node a: data directory belongs to another cluster: hands off\n"},
+		{fmt.Errorf("write: %w", dcs.ErrAmbiguous), task.ExitUnknown, "pghad: write: outcome unknown\n"},
+		{fmt.Errorf("write: %w", dcs.ErrConflict), task.ExitRefused, "pghad: write: transaction condition failed\n"},
+		{fmt.Errorf("read: %w", dcs.ErrUnavailable), task.ExitFailed, "pghad: read: store unavailable\n"},
+		{fmt.Errorf("switchover %w: maintenance", admin.ErrRefused), task.ExitRefused, "pghad: switchover refused: maintenance\n"},
+		{fmt.Errorf("write: %w: %w", dcs.ErrAmbiguous, admin.ErrRefused), task.ExitUnknown, "pghad: write: outcome unknown: refused\n"},
+		{task.Unknown(errors.New("it goes on")), task.ExitUnknown, "pghad: it goes on\n"},
+		{errors.New("anything else"), task.ExitFailed, "pghad: anything else\n"},
 	}
 	for _, tt := range tests {
 		var out bytes.Buffer

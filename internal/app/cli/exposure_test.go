@@ -7,7 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/internal/app/cli"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -18,7 +18,7 @@ func TestInitRefusesAnUnprotectedStore(t *testing.T) {
 		dir := testbed.Dir(t)
 		r := pghad(t.Context(), "init", "--cluster", "x", "--nodes", "a=127.0.0.1", "--store", store,
 			"-c", filepath.Join(dir, "pghad.yaml"), "--data-dir", filepath.Join(dir, "data"))
-		require.Equal(t, cli.ExitUsage, r.code, r.err)
+		require.Equal(t, task.ExitUsage, r.code, r.err)
 		require.Contains(t, r.err, "--trusted-network")
 		left, err := os.ReadDir(dir)
 		require.NoError(t, err)

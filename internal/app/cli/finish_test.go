@@ -7,7 +7,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/app/cli"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -26,7 +26,7 @@ func TestFinish(t *testing.T) {
 		s.Put(map[string]any{s.keys.Generation(): g})
 		for _, command := range []string{"restore", "upgrade"} {
 			got := s.run(t.Context(), command, "--finish", "--yes")
-			require.Equal(t, cli.ExitRefused, got.code, got.err)
+			require.Equal(t, task.ExitRefused, got.code, got.err)
 			require.True(t, s.Records().Generation.Value.Keeps())
 		}
 		got := s.run(t.Context(), "restore", "--finish", "--all", "--yes")

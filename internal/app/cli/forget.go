@@ -2,26 +2,12 @@ package cli
 
 import (
 	"context"
-	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/embedded"
-	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/app/storeadmin"
 )
-
-// forgetResult is the output of forget. The JSON format is stable.
-type forgetResult struct {
-	Cluster string `json:"cluster"`
-	Keys    int    `json:"keys"` // the number of deleted keys
-	// Members lists the nodes of an embedded store, each of which must run forget.
-	Members []string `json:"members,omitempty"`
-}
 
 func (a *app) forget() *cobra.Command {
 	var (
@@ -58,7 +44,12 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 	defer c.close()
 	now, err := c.records(ctx)
 	if err != nil && ctx.Err() == nil && c.cfg.DCS.Type == config.StoreEmbedded {
-		return a.forgetEmbedded(ctx, c, flags, yes)
+		cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env})
+		if err != nil {
+			return err
+		}
+		result, err := storeadmin.ForgetEmbedded(ctx, a.session(c, yes), cfg)
+		return a.printResult(c, result, err)
 	}
 	if err != nil {
 		return err
@@ -66,49 +57,6 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 	if c.missing(now) && !now.Config.Exists() && !now.Generation.Exists() {
 		return c.missingError()
 	}
-	a.sayf("cluster %s in %s:", c.cfg.Cluster, strings.TrimSuffix(now.Keys.Prefix(), "/"))
-	a.sayf("  system    %s", now.Initialize.Value)
-	a.sayf("  nodes     %s", strings.Join(clusterstate.Nodes(now), ", "))
-	a.sayf("  history   %d terms", len(now.History.Value))
-	a.sayf("These records and the cluster-wide configuration will be deleted. The data directories are not changed.")
-	if !yes {
-		if err := a.confirm(ctx, fmt.Sprintf("Forget the cluster %s?", c.cfg.Cluster)); err != nil {
-			return err
-		}
-	}
-	deleted, err := o.ForgetCluster(ctx, now.Initialize.Value)
-	if err != nil {
-		return c.words(ctx, err)
-	}
-	if c.json {
-		return a.printJSON(forgetResult{Cluster: c.cfg.Cluster, Keys: deleted})
-	}
-	return a.print(fmt.Sprintf("cluster %s is forgotten\n", c.cfg.Cluster))
-}
-
-// forgetEmbedded discards this node's copy of the embedded etcd data while the embedded etcd is
-// stopped.
-func (a *app) forgetEmbedded(ctx context.Context, c *client, flags clientFlags, yes bool) error {
-	cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env})
-	if err != nil {
-		return err
-	}
-	if cfg.Cluster != c.cfg.Cluster {
-		return &usageError{fmt.Errorf("this node belongs to cluster %s, not %s", cfg.Cluster, c.cfg.Cluster)}
-	}
-	err = daemon.ForgetEmbedded(ctx, cfg, func() error {
-		a.sayf("The embedded store is stopped. This node's copy of it, in %s, will be discarded. The data directory is not changed.", cfg.DCS.Embedded.DataDir)
-		if yes {
-			return nil
-		}
-		return a.confirm(ctx, fmt.Sprintf("Forget the cluster %s?", cfg.Cluster))
-	})
-	if err != nil {
-		return err
-	}
-	members := slices.Sorted(maps.Keys(embedded.Current(cfg).DCS.Embedded.Members))
-	if c.json {
-		return a.printJSON(forgetResult{Cluster: cfg.Cluster, Members: members})
-	}
-	return a.print(fmt.Sprintf("cluster %s is forgotten on this node; the records are gone once you have done this on each of %s\n", cfg.Cluster, strings.Join(members, ", ")))
+	result, err := storeadmin.Forget(ctx, a.session(c, yes), o, now)
+	return a.printResult(c, result, err)
 }

@@ -6,22 +6,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
-	"github.com/pghad/pghad/internal/osuser"
-	"github.com/pghad/pghad/internal/shellword"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 // placeFlags specify the locations of a new node's files.
@@ -45,9 +39,21 @@ func (a *app) place(f placeFlags) (setup.Place, error) {
 		place.BinDir, err = filepath.Abs(f.binDir)
 	}
 	if err != nil {
-		return place, setupError(err)
+		return place, setup.WithExitCode(err)
 	}
 	return place, nil
+}
+
+// installer returns the Installer for the node at a place.
+func (a *app) installer(place setup.Place) *setup.Installer {
+	return &setup.Installer{
+		UI:      ui{app: a},
+		Place:   place,
+		Inspect: a.inspector(place.File),
+		In:      a.In,
+		Err:     a.Err,
+		Env:     a.Env,
+	}
 }
 
 // initFlags holds the flags of init.
@@ -149,7 +155,7 @@ func (a *app) prompt(ctx context.Context, in *bufio.Reader, value *string, flag,
 		*value = defaultValue
 		return nil
 	case !a.terminal():
-		return &usageError{fmt.Errorf("--%s is required", flag)}
+		return task.Usage(fmt.Errorf("--%s is required", flag))
 	}
 	fmt.Fprint(a.Err, question+": ")
 	answer := make(chan string, 1)
@@ -164,7 +170,7 @@ func (a *app) prompt(ctx context.Context, in *bufio.Reader, value *string, flag,
 		a.sayf("")
 	}
 	if *value == "" {
-		return &outcomeError{code: ExitRefused, err: errors.New("no value entered; nothing was changed")}
+		return task.Refused(errors.New("no value entered; nothing was changed"))
 	}
 	return nil
 }
@@ -188,41 +194,43 @@ func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster,
 	}
 	cluster = setup.Cluster{Name: flags.cluster, Clients: flags.clients}
 	if cluster.Nodes, err = setup.ParseNodes(nodes); err != nil {
-		return cluster, &usageError{err}
+		return cluster, task.Usage(err)
 	}
 	if cluster.Store, err = setup.ParseStore(flags.store); err != nil {
-		return cluster, &usageError{err}
+		return cluster, task.Usage(err)
 	}
 	cluster.Store.Username = flags.storeUser
 	if err := cluster.AddWitnesses(flags.witnesses); err != nil {
-		return cluster, &usageError{err}
+		return cluster, task.Usage(err)
 	}
 	if err := cluster.AssignZones(flags.zones); err != nil {
-		return cluster, &usageError{err}
+		return cluster, task.Usage(err)
 	}
 	return cluster, nil
 }
 
 func (a *app) runInit(ctx context.Context, flags initFlags) error {
 	if !flags.existing && flags.existingFlags != (existingFlags{yes: flags.yes}) {
-		return &usageError{errors.New("--check, --server-ca and --replace-certificate require --existing")}
+		return task.Usage(errors.New("--check, --server-ca and --replace-certificate require --existing"))
 	}
 	cluster, err := a.plan(ctx, flags)
 	if err != nil {
 		return err
 	}
+	paths := map[string]string{}
 	files := map[string]string{}
 	for name, path := range flags.storeFiles {
 		if *path == "" {
 			continue
 		}
+		paths[name] = *path
 		if files[name], err = setup.ReadStoreFile(name, *path); err != nil {
-			return setupError(err)
+			return setup.WithExitCode(err)
 		}
 	}
 	self, err := cluster.Self()
 	if err != nil { // On the witness's host, a.place would ask for PostgreSQL.
-		return setupError(err)
+		return setup.WithExitCode(err)
 	}
 	place, err := a.place(flags.placeFlags)
 	if err != nil {
@@ -238,271 +246,14 @@ func (a *app) runInit(ctx context.Context, flags initFlags) error {
 		NoCommitModule: !flags.protectCommits,
 		TrustedNetwork: flags.trustedNetwork,
 	}
-	if !flags.trustedNetwork && !setup.Completed(cluster, options) {
-		if err := refuseExposedStore(ctx, cluster.Store, flags); err != nil {
-			return err
-		}
+	installer := a.installer(place)
+	installer.BundleDir = flags.bundles
+	installer.SSH = flags.ssh
+	if err := installer.CheckInit(ctx, cluster, self, options, paths); err != nil {
+		return err
 	}
-	if flags.ssh {
-		if err := a.checkSSH(ctx, place, flags.bundles, cluster.Nodes, self.Name); err != nil {
-			return err
-		}
-	}
-	switch {
-	case flags.existing:
+	if flags.existing {
 		return a.initExisting(ctx, cluster, self, options, flags)
-	case !setup.Completed(cluster, options):
-		return a.createCluster(ctx, cluster, options, flags)
-	case flags.ssh:
-		return a.joinOthers(ctx, cluster, place, flags, self)
 	}
-	a.sayf("cluster %s was already created with these arguments; nothing was changed; for another bundle, run pghad bundle NODE", cluster.Name)
-	return nil
-}
-
-// remainingJoins returns the nodes whose bundles remain in their directory, and the commands that
-// install them, so that a repeated init continues after a failure.
-func remainingJoins(cluster setup.Cluster, place setup.Place, flags initFlags, self setup.Node) (nodes []setup.Node, commands []string) {
-	for _, node := range cluster.Nodes {
-		path := bundlePath(flags.bundles, node.Name)
-		options := ""
-		if _, err := osuser.Access(path, os.Lstat); node == self || errors.Is(err, fs.ErrNotExist) {
-			continue
-		}
-		if flags.dataDir != "" && !cluster.IsWitness(node.Name) {
-			options += " --data-dir " + shellword.Quote(place.DataDir)
-		}
-		if flags.binDir != "" && !cluster.IsWitness(node.Name) {
-			options += " --bin-dir " + shellword.Quote(place.BinDir)
-		}
-		nodes = append(nodes, node)
-		commands = append(commands, joinCommand(node, path, self.Name, options))
-	}
-	return nodes, commands
-}
-
-// joinOthers installs the remaining bundles. The cluster can become healthy only after the last one.
-func (a *app) joinOthers(ctx context.Context, cluster setup.Cluster, place setup.Place, flags initFlags, self setup.Node) error {
-	nodes, commands := remainingJoins(cluster, place, flags, self)
-	if err := a.installBundles(ctx, nodes, commands, nil); err != nil {
-		return err
-	}
-	if place.Managed(ctx) { // Otherwise the operator has yet to start the nodes.
-		if err := a.awaitNodes(ctx, place, cluster.Nodes); err != nil {
-			return &outcomeError{code: ExitFailed, err: err}
-		}
-		a.sayf("all nodes of cluster %s are running", cluster.Name)
-	}
-	return a.print(nextSteps(place, nil))
-}
-
-// createCluster sets up and starts the first node, and writes the bundles of the others.
-func (a *app) createCluster(ctx context.Context, cluster setup.Cluster, options setup.Options, flags initFlags) error {
-	place := options.Place
-	self, undo, err := setup.New(cluster, options)
-	if err != nil {
-		return setupError(err)
-	}
-	others := slices.DeleteFunc(slices.Clone(cluster.Nodes), func(n setup.Node) bool { return n == self })
-	bundles, removeBundles, err := a.writeInitialBundles(ctx, place, flags.bundles, others, nil)
-	if err != nil {
-		undo()
-		return err
-	}
-	if err := a.prepareFirstNode(ctx, place, cluster.Store.Type == config.StoreEmbedded); err != nil {
-		removeBundles()
-		undo()
-		return err
-	}
-	a.sayf("configured node %s of cluster %s in %s; certificates and passwords are in %s", self.Name, cluster.Name, place.File, place.Dir())
-	a.warnAboutZones(cluster, cluster.Layout())
-	if osuser.Exposed(place.Dir()) {
-		a.sayf("warning: the user %s can replace %s, which has the CA key; use a directory that only root can write", place.Owner.Name, place.Dir())
-	}
-	if err := a.startNode(ctx, place); err != nil {
-		return err
-	}
-	if err := setup.MarkCompleted(cluster, options); err != nil {
-		return setupError(err)
-	}
-	if flags.ssh {
-		return a.joinOthers(ctx, cluster, place, flags, self)
-	}
-	err = a.print(nextSteps(place, joinCommands(others, bundles, "")))
-	if err != nil || cluster.Store.Type == config.StoreEmbedded && len(others) > 0 { // embedded etcd cannot start until the other nodes join
-		return err
-	}
-	return a.awaitCluster(ctx, defaultStartTimeout, place, cluster, self.Name)
-}
-
-// writeInitialBundles writes the bundles of a new cluster; see writeBundles. The needs argument is nil
-// for an empty cluster.
-func (a *app) writeInitialBundles(ctx context.Context, place setup.Place, dir string, nodes []setup.Node, needs func(setup.Node) setup.Needs) (paths []string, undo func(), err error) {
-	issuer, err := setup.OpenIssuer(place)
-	if err != nil {
-		return nil, nil, setupError(err)
-	}
-	bundles, err := issuer.Bundles(ctx, nodes, time.Now())
-	if err != nil {
-		return nil, nil, setupError(err)
-	}
-	for i := range bundles {
-		bundles[i].Initial = true
-		if needs != nil {
-			bundles[i].Needs = needs(nodes[i])
-		}
-	}
-	return a.writeBundles(dir, bundles)
-}
-
-// nextSteps returns instructions for joining the other nodes and connecting an application.
-func nextSteps(place setup.Place, commands []string) string {
-	var text strings.Builder
-	if len(commands) > 0 {
-		text.WriteString("\nTo join the other nodes and delete their bundles, run:\n" + indented(commands))
-	}
-	file := ""
-	if place.File != setup.DefaultFile {
-		file = " -c " + shellword.Quote(place.File)
-	}
-	fmt.Fprintf(&text, "\nTo connect to the running cluster, for example from this host:\n  sudo pghad psql --app%s\n", file)
-	fmt.Fprintf(&text, "\nTo print the URL for your application:\n  sudo pghad dsn --url --driver libpq%s\n", file)
-	fmt.Fprintf(&text, "\nBack up %s to a safe place. It is needed to add nodes and renew certificates.\n", filepath.Join(place.Dir(), "authority"))
-	return text.String()
-}
-
-// setupError assigns an exit code to an error from package setup: ExitRefused if the state of the
-// host or cluster prevents the operation, ExitFailed for a disk failure, and otherwise ExitUsage.
-func setupError(err error) error {
-	if _, told := errors.AsType[*config.Error](err); told {
-		return err
-	}
-	code := ExitUsage
-	switch {
-	case errors.Is(err, setup.ErrExists), errors.Is(err, setup.ErrNotReady), errors.Is(err, setup.ErrRunning):
-		code = ExitRefused
-	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT),
-		errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBUSY):
-		code = ExitFailed
-	case errors.Is(err, fs.ErrPermission) && !osuser.Privileged():
-		err = fmt.Errorf("%w; run the command as root, for example with sudo", err)
-	}
-	return &outcomeError{code: code, err: err}
-}
-
-// prepareFirstNode is like prepareNode, and also allows the node to create the cluster.
-func (a *app) prepareFirstNode(ctx context.Context, place setup.Place, member bool) error {
-	cfg, err := config.Load(config.Options{File: place.File})
-	if err != nil {
-		return err
-	}
-	// The permit comes first, because the check tries initdb only on a node that may run it.
-	undo, notWritten := setup.WritePermit(cfg.Postgres.StateDir)
-	// The check has the better explanation for an unusable directory.
-	err = a.prepareNode(ctx, place, member)
-	if err == nil && notWritten != nil {
-		err = setupError(notWritten)
-	}
-	if err == nil {
-		err = a.occupyNode(ctx, place, nil)
-	}
-	if err != nil {
-		undo()
-	}
-	return err
-}
-
-// prepareNode checks that a newly configured node can run. It is called while the node's new files
-// can still be removed after a failure. The member argument is true if the node runs an embedded
-// etcd member.
-func (a *app) prepareNode(ctx context.Context, place setup.Place, member bool) error {
-	cfg, err := config.Load(config.Options{File: place.File}) // before any server is stopped
-	if err != nil {
-		return err
-	}
-	if err := checkAPIPort(ctx, cfg); err != nil { // The server of another cluster is not Debian's.
-		return err
-	}
-	change, err := place.DisableDefaultServer(ctx, cfg.Postgres.Port)
-	if err != nil {
-		return &outcomeError{code: ExitRefused, err: err}
-	}
-	if change != "" {
-		a.sayf("%s", change)
-	}
-	if err := checkServerPort(ctx, cfg); err != nil {
-		return err
-	}
-	return a.checkNode(ctx, place, member)
-}
-
-// occupyNode calls occupy for a newly configured node, unless it is a witness.
-func (a *app) occupyNode(ctx context.Context, place setup.Place, limits setup.Limits) error {
-	cfg, err := config.Load(config.Options{File: place.File})
-	if err != nil || cfg.Witness.Enabled {
-		return err
-	}
-	return a.occupy(ctx, place, cfg.Postgres.DataDir, limits)
-}
-
-// occupy keeps other units from starting the data directory of a new node; see setup.Place.Occupy.
-func (a *app) occupy(ctx context.Context, place setup.Place, dataDir string, limits setup.Limits) error {
-	services, err := place.Occupy(ctx, dataDir, limits)
-	for _, s := range services {
-		a.sayf("added a drop-in to %s, so that it no longer starts PostgreSQL in %s", s.Unit, dataDir)
-	}
-	if err != nil {
-		return &outcomeError{code: ExitRefused, err: err}
-	}
-	if !place.Managed(ctx) {
-		return nil
-	}
-	unclear, err := place.UnclearUnits(ctx)
-	for _, unit := range unclear {
-		a.sayf("warning: "+setup.UnclearUnitWarning, unit, dataDir)
-	}
-	return err
-}
-
-// checkNode runs pghad check as the node's user.
-func (a *app) checkNode(ctx context.Context, place setup.Place, member bool) error {
-	program, err := os.Executable()
-	if err != nil {
-		return fmt.Errorf("could not locate the pghad binary: %w", err)
-	}
-	check := []string{program, "check", "-c", place.File}
-	if member { // embedded etcd is not running yet, so do not wait long for it
-		check = slices.Insert(check, 0, "PGHAD_TIMING_REQUEST=300ms")
-	}
-	var warnings strings.Builder
-	err = place.Run(ctx, true, &warnings, "env", check...)
-	if err == nil {
-		return nil
-	}
-	a.sayf("%s%s", warnings.String(), strings.TrimPrefix(err.Error(), "pghad: "))
-	code := ExitFailed
-	if ended, is := errors.AsType[*exec.ExitError](err); is {
-		code = ended.ExitCode()
-	}
-	return &outcomeError{code: code, err: errors.New("this node failed the preflight check; its new files were removed")}
-}
-
-// startNode starts the node with systemd, or prints the command to start it manually.
-func (a *app) startNode(ctx context.Context, place setup.Place) error {
-	if !place.Managed(ctx) {
-		as := ""
-		if osuser.Privileged() {
-			as = "sudo -u " + place.Owner.Name + " "
-		}
-		a.sayf("this node is not managed by systemd; start it with: %spghad run -c %s", as, place.File)
-		return nil
-	}
-	if err := place.Start(ctx); err != nil {
-		return err
-	}
-	a.sayf("enabled and started pghad.service")
-	if place.Run(ctx, false, io.Discard, "systemctl", "is-active", "--quiet", "firewalld.service") == nil {
-		a.sayf("note: firewalld is running; the other nodes must reach the TCP ports 5432, 8008, 2379 and 2380 (see /usr/share/doc/pghad/docs/install.md)")
-	}
-	return nil
+	return installer.Init(ctx, cluster, self, options)
 }

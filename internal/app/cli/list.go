@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
@@ -90,7 +91,7 @@ func (a *app) reader(r reader) *cobra.Command {
 func (a *app) read(ctx context.Context, flags readerFlags, r reader) error {
 	pause, err := flags.pause()
 	if err != nil {
-		return &usageError{err}
+		return task.Usage(err)
 	}
 	c, err := a.open(ctx, flags.clientFlags)
 	if err != nil {
@@ -139,5 +140,5 @@ func (c *client) missing(records stored.Cluster) bool {
 }
 
 func (c *client) missingError() error {
-	return &outcomeError{code: ExitRefused, err: fmt.Errorf("cluster %s does not exist in namespace %s; check the name", c.cfg.Cluster, c.cfg.Namespace)}
+	return task.Refused(fmt.Errorf("cluster %s does not exist in namespace %s; check the name", c.cfg.Cluster, c.cfg.Namespace))
 }

@@ -11,7 +11,11 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/migrate"
+	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/pg"
 )
 
 func (a *app) migrate() *cobra.Command {
@@ -45,11 +49,11 @@ On the last node, --undo also deletes pghad's records of the cluster from the st
 		RunE: a.command(func(cmd *cobra.Command) error {
 			switch {
 			case undo && from != "":
-				return &usageError{errors.New("--from-patroni cannot be combined with --undo")}
+				return task.Usage(errors.New("--from-patroni cannot be combined with --undo"))
 			case undo:
 				return a.undoMigration(cmd.Context(), file)
 			case from == "":
-				return &usageError{errors.New("--from-patroni FILE is required")}
+				return task.Usage(errors.New("--from-patroni FILE is required"))
 			}
 			return a.translate(cmd.Context(), from, trusted)
 		}),
@@ -75,7 +79,7 @@ func (a *app) translate(ctx context.Context, from string, trusted bool) error {
 		site.File, err = filepath.Abs(from)
 	}
 	if err != nil {
-		return &outcomeError{code: ExitUsage, err: err}
+		return task.Exit(task.ExitUsage, err)
 	}
 	result, err := migrate.FromPatroni(files, site)
 	if err != nil {
@@ -109,4 +113,23 @@ func (a *app) undoMigration(ctx context.Context, file string) error {
 	}
 	return a.print("PostgreSQL " + state + "; start Patroni on this node: systemctl enable --now patroni\n" +
 		"when Patroni runs on all nodes: patronictl -c " + cfg.Existing.Patroni + " resume --wait\n")
+}
+
+func addTrustedNetworkFlag(cmd *cobra.Command, trusted *bool) {
+	cmd.Flags().BoolVar(trusted, "trusted-network", false, "set trusted_network: only trusted hosts can reach the store and the API, so they need no login or TLS")
+}
+
+// exposureOf describes the unprotected store and API of a configuration.
+func exposureOf(ctx context.Context, text string) []pg.Warning {
+	cfg, err := config.Load(config.Options{File: "converted", Text: []byte(text)})
+	if err != nil {
+		return nil
+	}
+	store, err := stores.Open(ctx, cfg, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil
+	}
+	defer store.Close() //nolint:errcheck // it has sent nothing
+	host, _ := cfg.Postgres.Reached()
+	return preflight.ExposureWarnings(cfg, store, host)
 }

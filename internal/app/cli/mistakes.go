@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 // This file catches typing errors, and suggests what was meant.
@@ -60,7 +61,7 @@ func (a *app) checkClusterName(cmd *cobra.Command, isArgument bool) error {
 	case cmd.Name() == "why":
 		hint = "a warning's code is explained in /usr/share/doc/pghad/docs/runbooks.md#" + flags.cluster
 	}
-	return &outcomeError{exitCode(err), errors.New(err.Error() + "; " + hint)}
+	return task.Exit(exitCode(err), errors.New(err.Error()+"; "+hint))
 }
 
 // flagHints maps the flags of other tools to the flag with the same purpose, and to its usual spelling.
@@ -77,7 +78,7 @@ func explainFlagError(cmd *cobra.Command, err error) error {
 	if isInvalid && cmd.Name() == "upgrade" && invalid.GetFlag().Name == "to" {
 		err = fmt.Errorf("invalid --to %q: expected a major version, such as 18", invalid.GetValue())
 	}
-	return &rewordedError{&usageError{err}, fmt.Sprintf("%v; see %s --help", err, cmd.CommandPath())}
+	return &rewordedError{task.Usage(err), fmt.Sprintf("%v; see %s --help", err, cmd.CommandPath())}
 }
 
 // refuseUnknownTopics makes the help command fail for a command that does not exist.
@@ -95,14 +96,14 @@ func refuseUnknownTopics(root *cobra.Command) {
 
 // asUsageError converts an error from cobra: an unknown command, or a missing flag or argument.
 func asUsageError(err error) error {
-	if _, is := errors.AsType[*usageError](err); is {
+	if _, is := errors.AsType[*task.UsageError](err); is {
 		return err
 	}
 	if names, missing := strings.CutPrefix(err.Error(), `required flag(s) "`); missing {
 		first, _, _ := strings.Cut(names, `"`)
-		return &usageError{fmt.Errorf("--%s is required", first)}
+		return task.Usage(fmt.Errorf("--%s is required", first))
 	}
-	return &usageError{suggestCommand(err)}
+	return task.Usage(suggestCommand(err))
 }
 
 // requireFlags marks flags that a command cannot run without.

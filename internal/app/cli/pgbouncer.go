@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/pgbouncer"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -58,7 +59,7 @@ PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
 func (a *app) drivePgBouncer(ctx context.Context, flags pgbouncerFlags) error {
 	cfg, err := flags.driverConfig()
 	if err != nil {
-		return &usageError{err}
+		return task.Usage(err)
 	}
 	var logging daemon.Options
 	defer logging.LogTo(a.Err, config.Log{Level: "info"})()
@@ -69,11 +70,11 @@ func (a *app) drivePgBouncer(ctx context.Context, flags pgbouncerFlags) error {
 	}
 	driver, err := pgbouncer.New(cfg)
 	if err != nil {
-		return &outcomeError{ExitUsage, fmt.Errorf("--file: %w", err)}
+		return task.Exit(task.ExitUsage, fmt.Errorf("--file: %w", err))
 	}
 	watcher, err := watch.Start(driver.WatchConfig(agents))
 	if err != nil {
-		return &usageError{fmt.Errorf("--agents: %w", err)}
+		return task.Usage(fmt.Errorf("--agents: %w", err))
 	}
 	defer watcher.Close()
 	stop, err := flags.serveMetrics(ctx, driver.Metrics())

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 func TestPgBouncerRejectsInvalidFlags(t *testing.T) {
@@ -25,6 +27,6 @@ func TestPgBouncerRejectsInvalidFlags(t *testing.T) {
 		{agents, database}, // the directory of --file does not exist
 	} {
 		code := Run(t.Context(), append([]string{"pgbouncer", "--file", missing}, args...), Streams{Out: io.Discard, Err: io.Discard})
-		require.Equal(t, ExitUsage, code, "%q", args)
+		require.Equal(t, task.ExitUsage, code, "%q", args)
 	}
 }

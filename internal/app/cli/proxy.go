@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/proxy"
 	"github.com/pghad/pghad/internal/app/sdnotify"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -52,7 +53,7 @@ The application gets its URL from pghad dsn --proxy.`,
 
 func (a *app) runProxy(ctx context.Context, flags watcherFlags, listen string, server *proxy.Proxy) error {
 	if server.MaxWaiting < 1 || server.MaxWait <= 0 {
-		return &usageError{errors.New("--max-waiting and --max-wait must be positive")}
+		return task.Usage(errors.New("--max-waiting and --max-wait must be positive"))
 	}
 	var logging daemon.Options
 	defer logging.LogTo(a.Err, config.Log{Level: "info"})()
@@ -63,7 +64,7 @@ func (a *app) runProxy(ctx context.Context, flags watcherFlags, listen string, s
 	cfg.Drain = func(context.Context) {} // The proxy cannot see transactions, so the primary need not wait for it.
 	watcher, err := watch.Start(cfg)
 	if err != nil {
-		return &usageError{fmt.Errorf("--agents: %w", err)}
+		return task.Usage(fmt.Errorf("--agents: %w", err))
 	}
 	defer watcher.Close()
 	server.Cluster = watcher
@@ -87,7 +88,7 @@ func listenOnAll(ctx context.Context, address string) (listeners []*net.TCPListe
 	host, text, _ := net.SplitHostPort(address) // An invalid address has no host.
 	port, err := strconv.ParseUint(text, 10, 16)
 	if err != nil || port == 0 || host == "" {
-		return nil, &usageError{fmt.Errorf("invalid address %q: use the form localhost:6433", address)}
+		return nil, task.Usage(fmt.Errorf("invalid address %q: use the form localhost:6433", address))
 	}
 	ips, err := net.DefaultResolver.LookupIPAddr(ctx, host)
 	seen := map[string]bool{}

@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/configkey"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/bindir"
@@ -78,7 +79,7 @@ as a command. If psql fails, the command exits with psql's own exit code.`,
 func (a *app) runPsqlAsApp(cfg *config.Config, s servers, args []string) error {
 	first := cfg.Initdb
 	if first.PasswordFile == "" {
-		return &usageError{errors.New("--app requires initdb.password_file, which is not set on this node; name the user and database instead, as in pghad psql -- -U USER DATABASE")}
+		return task.Usage(errors.New("--app requires initdb.password_file, which is not set on this node; name the user and database instead, as in pghad psql -- -U USER DATABASE"))
 	}
 	password, err := config.ReadSecretFile(first.PasswordFile)
 	if err != nil {
@@ -140,7 +141,7 @@ func (a *app) runPsql(binDir string, s servers, args []string, more ...string) e
 	}
 	err := cmd.Run()
 	if ended, is := errors.AsType[*exec.ExitError](err); is {
-		return &outcomeError{code: ended.ExitCode(), err: fmt.Errorf("psql exited with status %d", ended.ExitCode())}
+		return task.Exit(ended.ExitCode(), fmt.Errorf("psql exited with status %d", ended.ExitCode()))
 	}
 	if err != nil {
 		return fmt.Errorf("%w; install the PostgreSQL client, or set postgres.bin_dir", err)

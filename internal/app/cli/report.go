@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	bugreport "github.com/pghad/pghad/internal/app/report"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 // reportStepTimeout limits each part of a report, because the cluster or the host may be in trouble.
@@ -64,7 +65,7 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 			if file != "" {
 				args = append(args, "-c", file)
 			}
-			if code := Run(ctx, args, Streams{In: a.In, Out: out, Err: out, Env: a.Env}); code != ExitDone {
+			if code := Run(ctx, args, Streams{In: a.In, Out: out, Err: out, Env: a.Env}); code != task.ExitDone {
 				return fmt.Errorf("exit code %d", code)
 			}
 			return nil
@@ -87,7 +88,7 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 		r.AddState(cfg.Postgres.StateDir)
 	}
 	if ctx.Err() != nil {
-		return stopReason(ctx)
+		return task.StopReason(ctx)
 	}
 	now := time.Now().UTC()
 	path = cmp.Or(path, "pghad-report-"+cmp.Or(cfg.Node, cfg.Cluster)+now.Format("-20060102T150405")+".tar.gz")
@@ -96,7 +97,7 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 		return err
 	}
 	if err := setup.WritePrivate(path, archive, a.Env); err != nil {
-		return setupError(err)
+		return setup.WithExitCode(err)
 	}
 	if len(r.Incomplete) > 0 {
 		a.sayf("warning: could not collect all of %s; each file has the reason", strings.Join(r.Incomplete, ", "))

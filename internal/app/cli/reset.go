@@ -2,13 +2,9 @@ package cli
 
 import (
 	"context"
-	"fmt"
-	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 )
 
@@ -50,42 +46,9 @@ func (a *app) runReset(ctx context.Context, file string, yes bool) error {
 	}
 	place, err := setup.NewPlace(file, "")
 	if err != nil {
-		return setupError(err)
+		return setup.WithExitCode(err)
 	}
-	cfg, err := config.Load(config.Options{File: place.File, Client: true})
-	if err != nil {
-		return err
-	}
-	if cfg.Postgres.DataDir == "" && cfg.Witness.Dir == "" {
-		return cfg.Problem("postgres.data_dir", "is not set; specify the configuration file of a node")
-	}
-	paths := strings.Join(place.Paths(cfg), ", ")
-	if setup.MayRunPrimary(cfg) {
-		a.sayf("warning: this node may be the primary, and its database will be out of service; to keep it as a plain server, run pghad leave instead")
-	}
-	if !yes {
-		if err := a.confirm(ctx, fmt.Sprintf("Stop node %s of cluster %s and rename %s?", cfg.Node, cfg.Cluster, paths)); err != nil {
-			return err
-		}
-	}
-	managed := place.Managed(ctx)
-	if managed {
-		if err := place.Stop(ctx); err != nil {
-			return err
-		}
-	}
-	if err := setup.StopStandby(ctx, cfg, a.sayLine); err != nil {
-		return err
-	}
-	suffix, err := place.Reset(cfg, time.Now())
-	if err != nil {
-		return setupError(err)
-	}
-	// No service may start the data directory until it has been renamed.
-	if managed {
-		if err := place.Vacate(ctx, cfg.Postgres.DataDir); err != nil {
-			a.sayf("warning: could not remove pghad's changes to other units: %s", err)
-		}
-	}
-	return a.print(fmt.Sprintf("added the suffix %s to %s\nthis host is ready for pghad init or pghad join\n", suffix, paths))
+	installer := a.installer(place)
+	installer.UI = ui{a, yes}
+	return installer.Reset(ctx)
 }

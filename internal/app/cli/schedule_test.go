@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/nodeadmin"
 )
 
 func TestParseScheduleTime(t *testing.T) {
@@ -27,4 +29,13 @@ func TestParseScheduleTime(t *testing.T) {
 		_, err := parseScheduleTime(text, now)
 		require.ErrorContains(t, err, "invalid --at", text)
 	}
+}
+
+func TestNormalizeAt(t *testing.T) {
+	t.Parallel()
+	options := nodeadmin.RestartOptions{At: "03:00"}
+	require.NoError(t, normalizeAt(&options, time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)))
+	require.Equal(t, "2026-01-03T03:00:00Z", options.At)
+	require.ErrorContains(t, normalizeAt(&nodeadmin.RestartOptions{At: "soon"}, time.Now()), `invalid --at "soon"`)
+	require.Error(t, normalizeAt(&nodeadmin.RestartOptions{At: "03:00", Cancel: true}, time.Now()))
 }

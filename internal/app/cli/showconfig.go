@@ -8,14 +8,15 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/app/clusterconfig"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 // showConfigFlags holds the flags of show-config.
@@ -48,11 +49,11 @@ node has applied.`,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			switch {
 			case flags.record && (flags.local || flags.explain):
-				return &usageError{errors.New("--record cannot be combined with --local or --explain")}
+				return task.Usage(errors.New("--record cannot be combined with --local or --explain"))
 			case flags.record:
 				return a.showRecord(cmd.Context(), flags)
 			case flags.output != "table":
-				return &usageError{errors.New("--output requires --record")}
+				return task.Usage(errors.New("--output requires --record"))
 			}
 			return a.showNodeConfig(cmd.Context(), flags)
 		}),
@@ -93,7 +94,7 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 	}
 	if err != nil {
 		//nolint:errorlint // must not be reported as an error in the local configuration
-		err = &outcomeError{code: ExitFailed, err: fmt.Errorf("could not include the cluster-wide configuration: %v", err)}
+		err = task.Failed(fmt.Errorf("could not include the cluster-wide configuration: %v", err))
 		return errors.Join(a.writeConfig(cfg, flags), err)
 	}
 	a.showWarnings(merged)
@@ -109,7 +110,7 @@ func (a *app) showNodeConfig(ctx context.Context, flags showConfigFlags) error {
 		}
 	}
 	if flags.explain {
-		fmt.Fprintf(a.Out, "%s%s", recordHeader(view), nodeLines(view))
+		fmt.Fprintf(a.Out, "%s%s", recordHeader(view), clusterconfig.NodeLines(view.Nodes))
 	}
 	if own.Version == view.Record.Value.Version && own.Problem != "" {
 		a.sayf("warning: some of the following values are not in effect on node %s: %s", own.Name, own.Problem)
@@ -128,22 +129,11 @@ func (a *app) showWarnings(cfg *config.Config) {
 
 // withRecord returns cfg with the cluster-wide configuration applied.
 func withRecord(cfg *config.Config, view admin.ConfigView) (*config.Config, error) {
-	decoded, err := decodeRecord(view)
+	decoded, err := clusterconfig.Decode(view)
 	if err != nil {
 		return nil, err
 	}
 	return cfg.WithRecord(decoded)
-}
-
-// decodeRecord decodes the configuration record. It returns nil if there is none.
-func decodeRecord(view admin.ConfigView) (*config.Record, error) {
-	switch {
-	case view.Err != nil:
-		return nil, view.Err
-	case view.Record.Value.Version == 0:
-		return nil, nil //nolint:nilnil // a missing record is valid
-	}
-	return config.DecodeRecord(view.Record.Value)
 }
 
 // recordOf reads the configuration record of a node's cluster.
@@ -183,16 +173,16 @@ func (a *app) showRecord(ctx context.Context, flags showConfigFlags) error {
 	if err != nil {
 		return c.words(ctx, err)
 	}
-	decoded, err := decodeRecord(view)
+	decoded, err := clusterconfig.Decode(view)
 	if err != nil {
-		return &outcomeError{code: ExitFailed, err: err}
+		return task.Failed(err)
 	}
 	if safe := decoded.Redacted(); !flags.secrets && safe.YAML() != decoded.YAML() {
 		a.sayf(redactedNote)
 		decoded = safe
 	}
 	if !c.json {
-		return a.print(recordHeader(view) + nodeLines(view) + decoded.YAML())
+		return a.print(recordHeader(view) + clusterconfig.NodeLines(view.Nodes) + decoded.YAML())
 	}
 	got := view.Record.Value
 	result := recordResult{
@@ -218,26 +208,4 @@ func recordHeader(view admin.ConfigView) string {
 		return "# No cluster-wide configuration has been set.\n"
 	}
 	return fmt.Sprintf("# Cluster-wide configuration: version %d, changed at %s by %s.\n", got.Version, got.Changed.UTC().Format(time.RFC3339), cmp.Or(got.By, "unknown"))
-}
-
-// nodeLines describes which version each node has applied, as YAML comments.
-func nodeLines(view admin.ConfigView) string {
-	var text strings.Builder
-	for _, n := range view.Nodes {
-		fmt.Fprintf(&text, "# node %s has applied version %d", n.Name, n.Version)
-		if n.Rejects(n.Version) {
-			text.WriteString(" in part")
-		}
-		if n.Problem != "" {
-			fmt.Fprintf(&text, "; %s", strings.Join(strings.Fields(n.Problem), " "))
-		}
-		if len(n.Pending) > 0 {
-			fmt.Fprintf(&text, "; pending a restart of pghad: %s", strings.Join(n.Pending, ", "))
-		}
-		if len(n.PendingRestart) > 0 {
-			fmt.Fprintf(&text, "; pending a restart of PostgreSQL: %s", strings.Join(n.PendingRestart, ", "))
-		}
-		text.WriteString("\n")
-	}
-	return text.String()
 }

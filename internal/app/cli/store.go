@@ -2,7 +2,6 @@ package cli
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -11,12 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/app/storeadmin"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/timectx"
 )
 
 func (a *app) store() *cobra.Command {
@@ -112,29 +110,26 @@ never started has no name; specify its address. A node that is started again rej
 		Example: "  pghad store remove db3",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.command(func(cmd *cobra.Command) error {
-				cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
-				if err != nil {
-					return err
-				}
-				if err := a.checkCanConfirm(yes); err != nil {
-					return err
-				}
-				if !yes {
-					if err := a.confirm(cmd.Context(), args[0]+" will be removed from embedded etcd. Is the node permanently down?"); err != nil {
-						return err
-					}
-				}
-				switch err := embedded.Remove(cmd.Context(), cfg, args[0]); {
-				case errors.Is(err, embedded.ErrNoMember): // pghad remove may already have removed it
-					return a.print("embedded etcd has no member for " + args[0] + "\n")
-				case errors.Is(err, embedded.ErrNeeded):
-					return &outcomeError{code: ExitRefused, err: err}
-				case err != nil:
-					return err
-				}
-				return a.print(args[0] + " was removed from embedded etcd\n")
-			})(cmd, nil)
+			a.begun = true
+			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
+			if err != nil {
+				return err
+			}
+			if err := a.checkCanConfirm(yes); err != nil {
+				return err
+			}
+			if err := (ui{a, yes}).Confirm(cmd.Context(), args[0]+" will be removed from embedded etcd. Is the node permanently down?"); err != nil {
+				return err
+			}
+			switch err := embedded.Remove(cmd.Context(), cfg, args[0]); {
+			case errors.Is(err, embedded.ErrNoMember): // pghad remove may already have removed it
+				return a.print("embedded etcd has no member for " + args[0] + "\n")
+			case errors.Is(err, embedded.ErrNeeded):
+				return task.Refused(err)
+			case err != nil:
+				return err
+			}
+			return a.print(args[0] + " was removed from embedded etcd\n")
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node")
@@ -183,81 +178,15 @@ and pghad join.`,
 			if err := a.checkCanConfirm(yes); err != nil {
 				return err
 			}
-			if why := daemon.Refusal(cfg); why != "" {
-				return &outcomeError{code: ExitRefused, err: fmt.Errorf("a repair could create a second cluster: %s", why)}
-			}
-			ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
-			defer cancel()
-			if err := embedded.NeedsRepair(ctx, cfg); err != nil {
-				return &outcomeError{code: ExitRefused, err: err}
-			}
-			if cfg.Witness.Enabled && !clusterview.DatabaseServerResponds(ctx, cfg) {
-				return &outcomeError{code: ExitRefused, err: errors.New("this node is a witness, and no database server is running; a witness has no data files to recover the cluster from; " +
-					`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in /usr/share/doc/pghad/docs/store.md`)}
-			}
-			keeps, err := embedded.RepairKeepsData(ctx, cfg)
+			result, err := storeadmin.Repair(cmd.Context(), ui{a, yes}, cfg, a.inspector(file), timeout)
 			if err != nil {
 				return err
 			}
-			question := "Embedded etcd will restart using only the data on " + cfg.Node + ". Are most other members permanently lost?"
-			result := "recovered from the data on "
-			if !keeps {
-				question = "No running node has etcd data, so an empty store will be created. Is the data of all other members permanently lost?"
-				result = "created empty on "
-			}
-			lost := embedded.NotRunning(ctx, cfg)
-			if len(lost) > 0 {
-				a.sayf("these nodes are not running and will be declared lost: %s", listText(lost))
-			}
-			if !yes {
-				if err := a.confirm(cmd.Context(), question); err != nil {
-					return err
-				}
-			}
-			ctx, cancel = context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
-			defer cancel()
-			if err := embedded.Repair(ctx, cfg, lost...); err != nil {
-				return err
-			}
-			if err := a.awaitLostSessions(ctx, file); err != nil {
-				a.sayf("warning: the lost nodes may appear to be running for up to timing.ttl: %v", err)
-			}
-			return a.print("embedded etcd was " + result + cfg.Node + `; the other running nodes will rejoin
-
-Next steps:
-  1. Run pghad why. If there is no leader, run pghad failover --allow-data-loss.
-  2. Replace each lost node with pghad bundle and pghad join, or run pghad remove.
-     Writes resume when the first replica is streaming.
-  3. Keep the lost hosts powered off or disconnected, and remove their addresses from
-     your connection strings and load balancers.
-`)
+			return a.print(result.Text())
 		}),
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of this node")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
 	return cmd
-}
-
-// awaitLostSessions waits until the sessions of the lost nodes have expired in the repaired store.
-// Until then, other commands would take those nodes for running ones.
-func (a *app) awaitLostSessions(ctx context.Context, file string) error {
-	c, err := a.open(ctx, clientFlags{file: file, output: "table"})
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	for announced := false; ; {
-		records, err := c.records(ctx)
-		if err == nil && !clusterstate.HasLostSessions(records) {
-			return nil
-		}
-		if err == nil && !announced {
-			announced = true
-			a.sayf("the store is repaired; waiting for the locks of the lost nodes to expire")
-		}
-		if timectx.Pause(ctx, time.Second/2) != nil {
-			return stopReason(ctx)
-		}
-	}
 }

@@ -1,8 +1,6 @@
 package cli
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"time"
 
@@ -10,6 +8,8 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/app/storeadmin"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
 
@@ -29,22 +29,21 @@ a secret if that has a password, such as one for LDAP or RADIUS in postgres.hba.
 		Example: "  pghad store snapshot /backup/store.db",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.command(func(cmd *cobra.Command) error {
-				cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
-				if err != nil {
-					return err
-				}
-				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
-				defer cancel()
-				found, err := embedded.Snapshot(ctx, cfg, args[0])
-				if err != nil {
-					return err
-				}
-				if found.MayBeStale {
-					a.sayf("warning: the snapshot may lack recent changes, because no majority of the members confirmed it; check pghad store members")
-				}
-				return a.print(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %s\n", args[0], found.Revision, found.Keys, clusterstate.SizeText(uint64(max(found.Size, 0)))))
-			})(cmd, nil)
+			a.begun = true
+			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
+			if err != nil {
+				return err
+			}
+			ctx, cancel := task.WithTimeout(cmd.Context(), timeout)
+			defer cancel()
+			found, err := embedded.Snapshot(ctx, cfg, args[0])
+			if err != nil {
+				return err
+			}
+			if found.MayBeStale {
+				a.sayf("warning: the snapshot may lack recent changes, because no majority of the members confirmed it; check pghad store members")
+			}
+			return a.print(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %s\n", args[0], found.Revision, found.Keys, clusterstate.SizeText(uint64(max(found.Size, 0)))))
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node")
@@ -72,38 +71,18 @@ affected, and the nodes use their cached records to detect that the snapshot is 
 		Example: "  pghad store restore /backup/store.db",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return a.command(func(cmd *cobra.Command) error {
-				cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
-				if err != nil {
-					return err
-				}
-				if err := a.checkCanConfirm(yes); err != nil {
-					return err
-				}
-				found, err := embedded.Read(args[0])
-				if err != nil {
-					return err
-				}
-				ctx, cancel := context.WithTimeoutCause(cmd.Context(), timeout, fmt.Errorf("timed out after %s", timeout))
-				defer cancel()
-				if err := embedded.NeedsRepair(ctx, cfg); err != nil {
-					return &outcomeError{code: ExitRefused, err: err}
-				}
-				if !yes {
-					what := fmt.Sprintf("Embedded etcd will restart from the snapshot (revision %d, %d keys) with %s as its only member. Is the newer data permanently lost?", found.Revision, found.Keys, cfg.Node)
-					if err := a.confirm(cmd.Context(), what); err != nil {
-						return err
-					}
-				}
-				err = embedded.Restore(ctx, cfg, args[0])
-				if errors.Is(err, embedded.ErrMajority) {
-					return &outcomeError{code: ExitRefused, err: err}
-				}
-				if err != nil {
-					return err
-				}
-				return a.print("restored embedded etcd from " + args[0] + " on " + cfg.Node + "; nodes without etcd data will join it\n")
-			})(cmd, nil)
+			a.begun = true
+			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
+			if err != nil {
+				return err
+			}
+			if err := a.checkCanConfirm(yes); err != nil {
+				return err
+			}
+			if err := storeadmin.Restore(cmd.Context(), ui{a, yes}, cfg, args[0], timeout); err != nil {
+				return err
+			}
+			return a.print("restored embedded etcd from " + args[0] + " on " + cfg.Node + "; nodes without etcd data will join it\n")
 		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of this node")

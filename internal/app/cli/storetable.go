@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/dcs/dynamodb"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 func (a *app) storeCreateTable() *cobra.Command {
@@ -24,7 +25,7 @@ until it is ready. One table can serve any number of clusters.`,
 			defer c.close()
 			table, is := c.store.(*dynamodb.Store)
 			if !is {
-				return &usageError{errors.New("create-table requires dcs.type: dynamodb")}
+				return task.Usage(errors.New("create-table requires dcs.type: dynamodb"))
 			}
 			if err := table.CreateTable(cmd.Context()); err != nil {
 				return err

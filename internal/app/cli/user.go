@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/statedir"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/osuser"
 )
 
@@ -38,7 +39,7 @@ func (a *app) leaveRoot(cmd *cobra.Command) error {
 	}
 	cfg := config.Peek(cmd.Context(), config.Options{File: file, Env: a.Env})
 	if cfg == nil {
-		return &outcomeError{code: ExitFailed, err: fmt.Errorf("could not finish reading %s: %w", file, stopReason(cmd.Context()))}
+		return task.Failed(fmt.Errorf("could not finish reading %s: %w", file, task.StopReason(cmd.Context())))
 	}
 	if user, found := nodeUser(cmd.Context(), cfg); found {
 		return osuser.Become(user)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/watch"
 )
@@ -45,7 +46,7 @@ func (f *watcherFlags) watchConfig(ctx context.Context, defaultStateDir string, 
 		err = fmt.Errorf("--metrics-listen: invalid address %q: use the form 127.0.0.1:8009", f.metrics)
 	}
 	if err != nil {
-		return watch.Config{}, &usageError{err}
+		return watch.Config{}, task.Usage(err)
 	}
 	file := newMemoryFile(cmp.Or(f.stateDir, defaultStateDir), f.agents, logger)
 	return watch.Config{

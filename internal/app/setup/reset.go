@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
@@ -21,6 +22,44 @@ import (
 
 // ErrRunning is wrapped by the error of Reset for a node that has not been stopped.
 var ErrRunning = errors.New("is still running")
+
+// Reset stops the node, and renames its files and directories.
+func (in *Installer) Reset(ctx context.Context) error {
+	cfg, err := config.Load(config.Options{File: in.Place.File, Client: true})
+	if err != nil {
+		return err
+	}
+	if cfg.Postgres.DataDir == "" && cfg.Witness.Dir == "" {
+		return cfg.Problem("postgres.data_dir", "is not set; specify the configuration file of a node")
+	}
+	paths := strings.Join(in.Place.Paths(cfg), ", ")
+	if MayRunPrimary(cfg) {
+		in.Sayf("warning: this node may be the primary, and its database will be out of service; to keep it as a plain server, run pghad leave instead")
+	}
+	if err := in.Confirm(ctx, fmt.Sprintf("Stop node %s of cluster %s and rename %s?", cfg.Node, cfg.Cluster, paths)); err != nil {
+		return err
+	}
+	managed := in.Place.Managed(ctx)
+	if managed {
+		if err := in.Place.Stop(ctx); err != nil {
+			return err
+		}
+	}
+	if err := StopStandby(ctx, cfg, in.sayLine); err != nil {
+		return err
+	}
+	suffix, err := in.Place.Reset(cfg, time.Now())
+	if err != nil {
+		return WithExitCode(err)
+	}
+	// No service may start the data directory until it has been renamed.
+	if managed {
+		if err := in.Place.Vacate(ctx, cfg.Postgres.DataDir); err != nil {
+			in.Sayf("warning: could not remove pghad's changes to other units: %s", err)
+		}
+	}
+	return in.Print(fmt.Sprintf("added the suffix %s to %s\nthis host is ready for pghad init or pghad join\n", suffix, paths))
+}
 
 // Paths returns the existing files and directories that belong to the node. The configuration file
 // comes last, so that an interrupted Reset can be repeated.

@@ -1,4 +1,4 @@
-package cli
+package nodeadmin
 
 import (
 	"context"
@@ -13,25 +13,26 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
 
-// reportRestart prints "done" if the cluster works as it did before the restarts. Otherwise it
+// verifyRestart returns nil if the cluster works as it did before the restarts. Otherwise it
 // returns an error that names each difference. The failure argument is the error of the restarts.
-func (r *nodeRun) reportRestart(ctx context.Context, failure error) error {
+func (a *Agents) verifyRestart(ctx context.Context, failure error) error {
 	interrupted := failure != nil && ctx.Err() != nil
 	if interrupted || errors.Is(failure, admin.ErrRefused) {
 		return failure
 	}
-	check := newRestartCheck(r.records, r.names(), r.client.cfg.Timing.HA(), time.Now())
+	check := newRestartCheck(a.records, a.names(), a.Timing.HA(), time.Now())
 	if failure != nil {
 		check.replicas = nil // The remaining nodes were skipped.
 	}
 	for !check.isFinished(time.Now()) {
-		if now, err := r.client.records(ctx); err == nil {
-			r.refreshPositions(ctx, &now, check.replicas)
+		if now, err := a.Records(ctx); err == nil {
+			a.refreshPositions(ctx, &now, check.replicas)
 			check.observe(now, time.Now())
 		}
 		if check.isFinished(time.Now()) || timectx.Pause(ctx, 200*time.Millisecond) != nil {
@@ -39,32 +40,32 @@ func (r *nodeRun) reportRestart(ctx context.Context, failure error) error {
 		}
 	}
 	if harm := check.harm(); len(harm) > 0 {
-		return &outcomeError{code: ExitFailed, err: errors.Join(failure, errors.New(strings.Join(harm, "; ")))}
+		return task.Failed(errors.Join(failure, errors.New(strings.Join(harm, "; "))))
 	}
 	if failure != nil {
 		return failure
 	}
 	if unknown := check.unconfirmed(); unknown != "" {
-		return &outcomeError{code: ExitUnknown, err: fmt.Errorf("PostgreSQL was restarted, but %s; see pghad why", unknown)}
+		return task.Unknown(fmt.Errorf("PostgreSQL was restarted, but %s; see pghad why", unknown))
 	}
 	for _, h := range check.now.Members {
 		if h.Value.ReplayDelayed {
-			r.app.sayf("%s resumes streaming after its recovery_min_apply_delay", h.Name)
+			a.Sayf("%s resumes streaming after its recovery_min_apply_delay", h.Name)
 		}
 	}
-	return r.printDone()
+	return nil
 }
 
 // refreshPositions replaces the published WAL positions of the primary and of the awaited replicas
 // with those that their agents report now. A cluster with few writes rarely publishes its positions.
-func (r *nodeRun) refreshPositions(ctx context.Context, records *stored.Cluster, awaited map[string]time.Time) {
+func (a *Agents) refreshPositions(ctx context.Context, records *stored.Cluster, awaited map[string]time.Time) {
 	for i, node := range records.Members {
 		_, isAwaited := awaited[node.Name]
 		isPrimary := node.Name == records.Status.Value.Leader
 		if !isAwaited && !isPrimary {
 			continue
 		}
-		current, err := r.queryPositions(ctx, node)
+		current, err := a.queryPositions(ctx, node)
 		if err != nil {
 			continue // The published positions are older, but still valid.
 		}
@@ -86,14 +87,14 @@ type walPositions struct {
 	Replayed uint64 `json:"replayed_location"`
 }
 
-func (r *nodeRun) queryPositions(ctx context.Context, node stored.Host) (walPositions, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.client.cfg.Timing.Request)
+func (a *Agents) queryPositions(ctx context.Context, node stored.Host) (walPositions, error) {
+	ctx, cancel := context.WithTimeout(ctx, a.Timing.Request)
 	defer cancel()
 	var response struct {
 		Xlog walPositions `json:"xlog"`
 	}
 	peer := ha.Peer{Name: node.Name, APIURL: node.Value.APIURL}
-	err := r.send(ctx, peer, http.MethodGet, "/patroni", nil, &response)
+	err := a.client.Ask(ctx, peer, http.MethodGet, "/patroni", nil, &response)
 	return response.Xlog, err
 }
 

@@ -1,4 +1,4 @@
-package cli
+package roles
 
 import (
 	"context"
@@ -36,7 +36,9 @@ func (f *failoverRun) searchArchive(ctx context.Context, position pg.Position) *
 // checkArchive compares the archive with a position. It returns nil if the cluster has no archive.
 func (f *failoverRun) checkArchive(ctx context.Context, position pg.Position) *archiveCheck {
 	check := &archiveCheck{}
-	cfg, err := config.LoadContext(ctx, f.app.clientOptions(f.flags.clientFlags))
+	sources := f.Sources
+	sources.Client = false // The archive needs the settings of a node.
+	cfg, err := config.LoadContext(ctx, sources)
 	switch {
 	case err != nil, cfg.Witness.Enabled:
 		check.err = errors.New("this host is not a database server of the cluster")
@@ -47,7 +49,7 @@ func (f *failoverRun) checkArchive(ctx context.Context, position pg.Position) *a
 	case position.LSN == 0:
 		check.err = errors.New("the candidate's WAL position is unknown")
 	default:
-		f.app.sayf("%6.1fs  checking the WAL archive for up to %s", f.since(), archiveCheckTimeout)
+		f.clock.Stepf("checking the WAL archive for up to %s", archiveCheckTimeout)
 		ctx, cancel := context.WithTimeoutCause(ctx, archiveCheckTimeout, fmt.Errorf("no result within %s", archiveCheckTimeout))
 		defer cancel()
 		check.survey, check.err = preflight.SurveyArchive(ctx, cfg, position)

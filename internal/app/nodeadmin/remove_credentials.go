@@ -1,4 +1,4 @@
-package cli
+package nodeadmin
 
 import (
 	"fmt"
@@ -7,6 +7,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
 )
@@ -64,29 +65,29 @@ func (h hostCredentials) checkCAKey() error {
 	if !h.lastCAKey {
 		return nil
 	}
-	return &outcomeError{code: ExitRefused, err: fmt.Errorf("cannot remove %s, because it has the only known copy of the CA key, "+
+	return task.Refused(fmt.Errorf("cannot remove %s, because it has the only known copy of the CA key, "+
 		"which pghad needs to add nodes and renew certificates; nothing was changed; "+
 		"copy the directory /etc/pghad/authority to another database server first, "+
-		"or specify --abandon-ca-key and then create a new CA with pghad rotate ca", h.node)}
+		"or specify --abandon-ca-key and then create a new CA with pghad rotate ca", h.node))
 }
 
-// reportCredentials prints the credentials that a removed host still has, and how to change them.
-func (a *app) reportCredentials(h hostCredentials) {
+// report prints the credentials that a removed host still has, and how to change them.
+func (h hostCredentials) report(ui task.UI) {
 	const manual = "/usr/share/doc/pghad/docs/credentials.md"
 	known := strings.Replace(strings.Join(h.passwords, ", "), "api", "API", 1)
 	if !h.revocable {
-		a.sayf("warning: the host of %s keeps its certificates, if any, and these shared passwords: %s; "+
+		ui.Sayf("warning: the host of %s keeps its certificates, if any, and these shared passwords: %s; "+
 			`unless you erase the host, change them as described under "Rotating credentials" in /usr/share/doc/pghad/SECURITY.md`, h.node, known)
 		return
 	}
-	a.sayf("revoked the certificates of %s; to rejoin, it needs a new bundle from pghad bundle", h.node)
+	ui.Sayf("revoked the certificates of %s; to rejoin, it needs a new bundle from pghad bundle", h.node)
 	if len(h.lenient) > 0 {
-		a.sayf("warning: these nodes accept revoked certificates until you upgrade pghad on them: %s", strings.Join(h.lenient, ", "))
+		ui.Sayf("warning: these nodes accept revoked certificates until you upgrade pghad on them: %s", strings.Join(h.lenient, ", "))
 	}
-	a.sayf("warning: the host of %s still knows these shared passwords: %s; the API password gives control of the cluster; "+
+	ui.Sayf("warning: the host of %s still knows these shared passwords: %s; the API password gives control of the cluster; "+
 		`unless you erase the host, run sudo pghad rotate passwords --ssh, and see "Removed and replaced nodes" in %s`, h.node, known, manual)
 	if h.caKey {
-		a.sayf("warning: the host of %s has the CA key, with which it can issue new certificates; "+
+		ui.Sayf("warning: the host of %s has the CA key, with which it can issue new certificates; "+
 			`delete /etc/pghad/authority there once another node has a copy, or see "Replacing the CA" in %s`, h.node, manual)
 	}
 }

@@ -1,4 +1,4 @@
-package cli
+package nodeadmin
 
 import (
 	"context"
@@ -11,7 +11,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
@@ -77,8 +77,8 @@ func TestRestartCheckOfAQuietCluster(t *testing.T) {
 	t.Parallel()
 	for unreachable, confirmed := range map[string]bool{"": true, "a": false, "b": false} {
 		position := 100
-		run := &nodeRun{client: &client{cfg: &config.Config{}}}
-		run.send = func(_ context.Context, peer ha.Peer, _, _ string, _, into any) error {
+		run := &Agents{Session: &task.Session{}}
+		run.client = fakeClient(func(_ context.Context, peer ha.Peer, _, _ string, _, into any) error {
 			response := `{"xlog": {"received_location": %d, "replayed_location": %[1]d}}`
 			switch peer.Name {
 			case unreachable:
@@ -87,7 +87,7 @@ func TestRestartCheckOfAQuietCluster(t *testing.T) {
 				response = `{"xlog": {"location": %d}}`
 			}
 			return json.Unmarshal(fmt.Appendf(nil, response, position), into)
-		}
+		})
 		now := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 		check := newRestartCheck(restartedCluster(100), []string{"b"}, ha.Timing{}.Defaults(), now)
 		for range 2 {

@@ -1,4 +1,4 @@
-package cli
+package nodeadmin
 
 import (
 	"context"
@@ -10,45 +10,46 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// plannedStop reports the long transactions that a planned stop of a server aborts.
-type plannedStop struct {
-	app  *app
+// PlannedStop reports the long transactions that a planned stop of a server aborts.
+type PlannedStop struct {
+	ui   task.UI
 	cfg  *config.Config // with the API credentials; nil if the transactions are unknown
 	node ha.Peer
 	last clusterview.Transactions
 }
 
-// announceStop lists the long transactions on a node, or on the leader if node is empty. A failure is only
+// AnnounceStop lists the long transactions on a node, or on the leader if node is empty. A failure is only
 // a note, because the operator may be stopping the server for not responding.
-func (a *app) announceStop(ctx context.Context, c *client, node string) *plannedStop {
-	now, err := c.records(ctx)
+func AnnounceStop(ctx context.Context, session *task.Session, node string) *PlannedStop {
+	now, err := session.Records(ctx)
 	if node == "" {
 		node = now.Leader.Holder
 	}
 	member, _ := now.Member(node)
-	s := &plannedStop{app: a, node: ha.Peer{Name: node, APIURL: member.APIURL}}
+	s := &PlannedStop{ui: session, node: ha.Peer{Name: node, APIURL: member.APIURL}}
 	if err != nil || member.APIURL == "" || member.Server == 0 {
 		return s
 	}
-	options := c.options
+	options := session.Sources
 	options.Asks = true
 	if s.cfg, err = config.LoadContext(ctx, options); err == nil {
 		s.last, err = s.fetch(ctx)
 	}
 	if err != nil {
 		s.cfg = nil
-		a.sayf("note: could not check for long transactions on %s: %v", node, err)
+		session.Sayf("note: could not check for long transactions on %s: %v", node, err)
 	}
 	for _, text := range s.last.Long {
-		a.sayf("warning: stopping %s will abort %s", node, text)
+		session.Sayf("warning: stopping %s will abort %s", node, text)
 	}
 	return s
 }
 
-func (s *plannedStop) fetch(ctx context.Context) (found clusterview.Transactions, _ error) {
+func (s *PlannedStop) fetch(ctx context.Context) (found clusterview.Transactions, _ error) {
 	agent, err := localnode.OpenClient(s.cfg)
 	if err != nil {
 		return found, err
@@ -60,9 +61,9 @@ func (s *plannedStop) fetch(ctx context.Context) (found clusterview.Transactions
 	return found, err
 }
 
-// watch keeps the list current until the server stops. The returned function ends that. Unless the same
+// Watch keeps the list current until the server stops. The returned function ends that. Unless the same
 // server is still running, it reports and returns the transactions that were seen last.
-func (s *plannedStop) watch(ctx context.Context) (finish func() []string) {
+func (s *PlannedStop) Watch(ctx context.Context) (finish func() []string) {
 	const interval = time.Second
 	if s.cfg == nil {
 		return func() []string { return nil }
@@ -90,7 +91,7 @@ func (s *plannedStop) watch(ctx context.Context) (finish func() []string) {
 			return nil
 		}
 		for _, text := range s.last.Long {
-			s.app.sayf("warning: aborted on %s, unless it finished in the last second: %s", s.node.Name, text)
+			s.ui.Sayf("warning: aborted on %s, unless it finished in the last second: %s", s.node.Name, text)
 		}
 		return s.last.Long
 	})

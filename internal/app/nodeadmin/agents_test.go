@@ -1,14 +1,36 @@
-package cli
+package nodeadmin
 
 import (
+	"context"
+	"fmt"
+	"net/http"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
+
+// fakeClient answers the requests to the agents.
+type fakeClient func(ctx context.Context, peer ha.Peer, method, path string, body, into any) error
+
+func (f fakeClient) Ask(ctx context.Context, peer ha.Peer, method, path string, body, into any) error {
+	return f(ctx, peer, method, path, body, into)
+}
+
+func (fakeClient) Close() {}
+
+// agreeing is a user who confirms everything.
+type agreeing struct{ task.UI }
+
+func (agreeing) Confirm(context.Context, string, ...string) error { return nil }
 
 // TestChooseNodes verifies that replicas come first regardless of the argument order, and that an
 // unknown node is an error.
@@ -107,7 +129,7 @@ func TestRestartWarnings(t *testing.T) {
 	records := stored.Cluster{Members: []stored.Host{{Name: "db1"}, {Name: "db2"}}}
 	records.Members[0].Value = stored.Member{Warnings: []string{"bad key"}, WarningCodes: []string{"cannot_start"}}
 	records.Status.Value.Nodes = map[string]stored.NodeStatus{"db1": {}, "db2": {}, "db3": {}}
-	run := &nodeRun{records: records, nodes: records.Members}
+	run := &Agents{records: records, nodes: records.Members}
 	warnings := run.restartWarnings()
 	require.Len(t, warnings, 2)
 	require.Contains(t, warnings[0], "db3")
@@ -115,4 +137,54 @@ func TestRestartWarnings(t *testing.T) {
 
 	_, err := chooseNodes(records, []string{"db3"}, "", false)
 	require.ErrorContains(t, err, "not running")
+}
+
+// TestScheduledRestarts verifies that each node gets the schedule, and that canceling succeeds even
+// if a node no longer has a scheduled restart.
+func TestScheduledRestarts(t *testing.T) {
+	t.Parallel()
+	var asked []string
+	r := &Agents{Session: &task.Session{UI: agreeing{}}, client: fakeClient(func(_ context.Context, peer ha.Peer, method, path string, body, _ any) error {
+		asked = append(asked, fmt.Sprint(peer.Name, " ", method, " ", path, " ", body))
+		if method == http.MethodDelete && peer.Name == "c" {
+			return &api.StatusError{Status: http.StatusNotFound}
+		}
+		return nil
+	})}
+	due := &record.ScheduledRestart{At: time.Now()}
+	for name, scheduled := range map[string]*record.ScheduledRestart{"b": due, "c": due, "d": nil} {
+		r.nodes = append(r.nodes, stored.Host{Name: name, Rec: record.Rec[stored.Member]{Value: stored.Member{APIURL: "http://" + name, ScheduledRestart: scheduled}}})
+	}
+	result, err := r.scheduleRestarts(t.Context(), RestartOptions{At: "2026-01-03T03:00:00Z", Role: "replica", Pending: true})
+	require.NoError(t, err)
+	require.Len(t, asked, 3)
+	require.Contains(t, asked, "b POST /restart map[restart_pending:true role:replica schedule:2026-01-03T03:00:00Z]")
+	require.Contains(t, result.Text(), "at 2026-01-03T03:00:00Z")
+
+	asked = nil
+	_, err = r.cancelRestarts(t.Context())
+	require.NoError(t, err)
+	require.ElementsMatch(t, []string{"b DELETE /restart <nil>", "c DELETE /restart <nil>"}, asked)
+	r.nodes = nil
+	_, err = r.cancelRestarts(t.Context())
+	require.ErrorContains(t, err, "no restart is scheduled")
+}
+
+// TestReinitWithoutRoom verifies that --yes alone does not discard preserved data that cannot be kept.
+func TestReinitWithoutRoom(t *testing.T) {
+	t.Parallel()
+	discarded := false
+	r := &Agents{client: fakeClient(func(_ context.Context, _ ha.Peer, _, _ string, body, _ any) error {
+		if fields, _ := body.(map[string]any); fields["without_copy"] != true {
+			return &api.StatusError{Status: http.StatusInsufficientStorage}
+		}
+		discarded = true
+		return nil
+	})}
+	node := stored.Host{Name: "b"}
+	node.Value.APIURL = "http://b"
+	require.ErrorContains(t, r.requestReinit(t.Context(), node, ReinitOptions{Unattended: true}), "--without-copy")
+	require.False(t, discarded)
+	require.NoError(t, r.requestReinit(t.Context(), node, ReinitOptions{Unattended: true, WithoutCopy: true}))
+	require.True(t, discarded)
 }

@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"context"
+	"errors"
+
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/task"
+	"github.com/pghad/pghad/internal/stored"
+)
+
+// inspector returns the Inspector for the node with the given configuration file.
+func (a *app) inspector(file string) task.Inspector {
+	return func(ctx context.Context, inspect func(*config.Config, dcs.Store, stored.Cluster) error) error {
+		c, err := a.open(ctx, clientFlags{file: file, output: "table"})
+		if err != nil {
+			return err
+		}
+		defer c.close()
+		records, err := c.records(ctx)
+		if err != nil {
+			return err
+		}
+		return inspect(c.cfg, c.store, records)
+	}
+}
+
+// session connects a procedure to the user and to a client's cluster. With yes, it never prompts.
+func (a *app) session(c *client, yes bool) *task.Session {
+	return &task.Session{
+		UI:      ui{a, yes},
+		Cluster: c.cfg.Cluster,
+		Timing:  c.cfg.Timing,
+		By:      a.by(),
+		Sources: c.options,
+		Records: c.records,
+		Explain: c.words,
+	}
+}
+
+// result is a pointer to the outcome of a procedure. Its fields are the JSON output, and Text
+// describes a success. A procedure that fails before it has an outcome returns nil.
+type result interface {
+	comparable
+	Text() string
+}
+
+// printResult prints what a procedure has returned, and passes on its error.
+func (a *app) printResult[R result](c *client, outcome R, err error) error {
+	var none R
+	switch {
+	case outcome == none:
+		return err
+	case c.json:
+		return errors.Join(err, a.printJSON(outcome))
+	case err != nil:
+		return err
+	}
+	return a.print(outcome.Text())
+}
+
+// operate opens the store, runs a procedure that needs an Operator, and prints the result.
+func (a *app) operate[R result](ctx context.Context, flags clientFlags, procedure func(*client, *admin.Operator) (R, error)) error {
+	c, o, err := a.openOperator(ctx, flags)
+	if err != nil {
+		return err
+	}
+	defer c.close()
+	outcome, err := procedure(c, o)
+	return a.printResult(c, outcome, err)
+}

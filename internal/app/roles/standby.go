@@ -1,0 +1,111 @@
+package roles
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/nodeadmin"
+	"github.com/pghad/pghad/internal/app/task"
+	"github.com/pghad/pghad/internal/clusterstate"
+	"github.com/pghad/pghad/internal/stored"
+)
+
+// ClusterOptions holds the arguments of PromoteCluster and DemoteCluster.
+type ClusterOptions struct {
+	AllowLoss bool
+	Timeout   time.Duration // 0 derives the timeout from the timing settings
+}
+
+func (o ClusterOptions) limit(t config.Timing) time.Duration {
+	return cmp.Or(o.Timeout, 2*t.TTL+2*t.ElectionTimeout)
+}
+
+// PromotionResult is the output of promote-cluster -o json. The JSON format is stable.
+type PromotionResult struct {
+	Outcome  outcome `json:"outcome"` // done, unknown
+	Leader   string  `json:"leader"`
+	Term     uint64  `json:"term"`
+	Timeline uint64  `json:"timeline"`
+}
+
+// Text describes a successful promotion.
+func (r *PromotionResult) Text() string { return newPrimaryText(r.Leader, r.Timeline) + "\n" }
+
+// PromoteCluster promotes the standby cluster with the given records, and waits until its nodes have
+// elected a primary.
+func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, before stored.Cluster, options ClusterOptions) (*PromotionResult, error) {
+	// An earlier promote-cluster may have started the cluster's first election, which may still be
+	// waiting for a node.
+	pending := clusterstate.Election(before).FollowsClusterPromotion && !before.Leader.Held()
+	if before.Quorum.Value.Version > 0 && !before.Follows() && !pending {
+		return nil, task.Refused(fmt.Errorf("cluster %s is not a standby cluster", s.Cluster))
+	}
+	var notes []string
+	if !pending {
+		notes = append(notes, clusterstate.StandbyClusterVerdict(before).Text)
+	}
+	if err := s.Confirm(ctx, "Promote this cluster? This does not stop the source cluster from accepting writes.", notes...); err != nil {
+		return nil, err
+	}
+	req := admin.PromotionRequest{By: s.By, AllowDataLoss: options.AllowLoss}
+	if err := o.PromoteCluster(ctx, req); err != nil {
+		return nil, s.Explain(ctx, err)
+	}
+	now, err := o.AwaitPromotion(ctx, req, options.limit(s.Timing), func(p admin.FailoverProgress) {
+		if p.Phase != "" {
+			s.Sayf("election %d: voted: %s; missing: %s", p.Election, task.List(p.Voted), task.List(p.Missing))
+		}
+	})
+	if errors.Is(err, admin.ErrRefused) {
+		return nil, s.Explain(ctx, err)
+	}
+	term, leaderErr := clusterstate.Promoted(now)
+	result := &PromotionResult{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}
+	if err = cmp.Or(err, leaderErr); err != nil {
+		result.Outcome = outcomeUnknown
+		return result, task.Unknown(fmt.Errorf("the cluster was promoted but has no primary yet: %w; see pghad why", err))
+	}
+	return result, nil
+}
+
+// DemotionResult is the output of demote-cluster -o json. The JSON format is stable.
+type DemotionResult struct {
+	Outcome outcome `json:"outcome"`
+}
+
+// Text describes a successful demotion.
+func (*DemotionResult) Text() string {
+	return "done: the cluster is now a standby cluster; pghad list shows its lag\n"
+}
+
+// DemoteCluster turns the cluster into a standby cluster. After the confirmation, it calls setSource,
+// which may change the address of the source cluster and wait for the nodes to apply it.
+func DemoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, options ClusterOptions, setSource func(timeout time.Duration) error) (*DemotionResult, error) {
+	stop := nodeadmin.AnnounceStop(ctx, s, "")
+	note := fmt.Sprintf("%s will stop accepting writes. If the other cluster has its own primary, data that only %[1]s has will be discarded.", s.Cluster)
+	if err := s.Confirm(ctx, "Demote it to a standby cluster?", note); err != nil {
+		return nil, err
+	}
+	limit := options.limit(s.Timing)
+	if err := setSource(limit); err != nil {
+		return nil, err
+	}
+	defer stop.Watch(ctx)()
+	if err := o.DemoteCluster(ctx, admin.DemotionRequest{By: s.By, AllowDataLoss: options.AllowLoss}); err != nil {
+		return nil, s.Explain(ctx, err)
+	}
+	waiting, cancel := task.WithTimeout(ctx, limit)
+	defer cancel()
+	if err := o.AwaitDemotion(waiting); err != nil {
+		if waiting.Err() != nil {
+			return nil, task.Unknown(fmt.Errorf("%w; the request remains in effect; see pghad why", task.StopReason(waiting)))
+		}
+		return nil, s.Explain(ctx, err)
+	}
+	return &DemotionResult{Outcome: outcomeDone}, nil
+}
