@@ -109,7 +109,9 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 	records, err := c.records(ctx)
 	if err != nil {
 		if r.probes && ctx.Err() == nil {
-			a.withoutStore(ctx, flags)
+			if status := clusterview.WithoutStore(ctx, c.options); status != "" {
+				a.sayf("%s", status)
+			}
 			if full := localnode.FullDisk(c.cfg); full != "" {
 				a.sayf("problem (%s): %s", warn.DiskSpace, full)
 			}

@@ -1,9 +1,7 @@
 package cli
 
 import (
-	"context"
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -12,13 +10,13 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
 	"github.com/pghad/pghad/internal/app/pgbouncer"
+	"github.com/pghad/pghad/internal/app/sidecar"
 	"github.com/pghad/pghad/internal/app/task"
-	"github.com/pghad/pghad/internal/watch"
 )
 
 // pgbouncerFlags holds the flags of pghad pgbouncer.
 type pgbouncerFlags struct {
-	watcherFlags
+	sidecar.Options
 	databases     []string
 	console, file string
 }
@@ -45,45 +43,24 @@ If transactions are stuck on a frozen former primary, it disconnects their clien
 PgBouncer versions before 1.24 can only disconnect all clients of a database.`,
 		Example: "  pghad pgbouncer --agents https://10.0.0.11:8008,https://10.0.0.12:8008 --ca-file ca.crt --database orders",
 		Args:    cobra.NoArgs,
-		RunE:    a.command(func(cmd *cobra.Command) error { return a.drivePgBouncer(cmd.Context(), flags) }),
+		RunE: a.command(func(cmd *cobra.Command) error {
+			cfg, err := flags.driverConfig()
+			if err != nil {
+				return task.Usage(err)
+			}
+			var logging daemon.Options
+			defer logging.LogTo(a.Err, config.Log{Level: "info"})()
+			cfg.Logger = logging.Logger
+			return sidecar.RunPgBouncer(cmd.Context(), flags.Options, cfg)
+		}),
 	}
 	f := cmd.Flags()
-	flags.add(cmd, "the directory of --file")
+	addSidecarFlags(cmd, &flags.Options, "the directory of --file")
 	f.StringArrayVar(&flags.databases, "database", nil, "database `NAME` or '*' for all, or NAME=SETTINGS with PgBouncer settings such as 'orders=pool_size=20'; can be repeated")
 	f.StringVar(&flags.console, "console", "host=/var/run/postgresql port=6432 user=pgbouncer", "connection `STRING` for PgBouncer's admin console")
 	f.StringVar(&flags.file, "file", "/var/lib/pghad-pgbouncer/databases.ini", "`FILE` that pgbouncer.ini includes")
 	requireFlags(cmd, "database")
 	return cmd
-}
-
-func (a *app) drivePgBouncer(ctx context.Context, flags pgbouncerFlags) error {
-	cfg, err := flags.driverConfig()
-	if err != nil {
-		return task.Usage(err)
-	}
-	var logging daemon.Options
-	defer logging.LogTo(a.Err, config.Log{Level: "info"})()
-	cfg.Logger = logging.Logger
-	agents, err := flags.watchConfig(ctx, filepath.Dir(flags.file), logging.Logger)
-	if err != nil {
-		return err
-	}
-	driver, err := pgbouncer.New(cfg)
-	if err != nil {
-		return task.Exit(task.ExitUsage, fmt.Errorf("--file: %w", err))
-	}
-	watcher, err := watch.Start(driver.WatchConfig(agents))
-	if err != nil {
-		return task.Usage(fmt.Errorf("--agents: %w", err))
-	}
-	defer watcher.Close()
-	stop, err := flags.serveMetrics(ctx, driver.Metrics())
-	if err != nil {
-		return err
-	}
-	defer stop()
-	driver.Run(ctx, watcher)
-	return nil
 }
 
 func (f pgbouncerFlags) driverConfig() (cfg pgbouncer.Config, err error) {

@@ -3,10 +3,8 @@ package cli
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
+	"io"
 	"strings"
 	"time"
 
@@ -17,9 +15,6 @@ import (
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/task"
 )
-
-// reportStepTimeout limits each part of a report, because the cluster or the host may be in trouble.
-const reportStepTimeout = 30 * time.Second
 
 func (a *app) report() *cobra.Command {
 	var file string
@@ -50,43 +45,17 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 	if err != nil {
 		return err // Without the configuration, the secrets are unknown.
 	}
-	var r bugreport.Report
-	r.Learn(cfg)
-	collect := func(name string, write func(context.Context, *strings.Builder) error) {
-		ctx, cancel := context.WithTimeout(ctx, reportStepTimeout)
-		defer cancel()
-		var text strings.Builder
-		err := write(ctx, &text)
-		r.Add(name, text.String(), err)
-	}
-	for _, command := range []string{"list", "why", "history", "show-config"} {
-		collect(command+".txt", func(ctx context.Context, out *strings.Builder) error {
-			args := []string{command}
-			if file != "" {
-				args = append(args, "-c", file)
-			}
-			if code := Run(ctx, args, Streams{In: a.In, Out: out, Err: out, Env: a.Env}); code != task.ExitDone {
-				return fmt.Errorf("exit code %d", code)
-			}
-			return nil
-		})
-	}
-	collect("records.txt", func(ctx context.Context, out *strings.Builder) error {
-		return a.writeRecords(ctx, out, file, &r)
-	})
-	collect("versions.txt", func(ctx context.Context, out *strings.Builder) error { return writeVersions(ctx, out, cfg) })
-	collect("pghad.log", func(ctx context.Context, out *strings.Builder) error {
-		place := setup.Place{File: file}
-		if !place.Managed(ctx) {
-			return errors.New("pghad.service does not run this node; attach the agent's log yourself")
+	run := func(ctx context.Context, command string, out io.Writer) error {
+		args := []string{command}
+		if file != "" {
+			args = append(args, "-c", file)
 		}
-		// With log_destination = syslog, the unit also has PostgreSQL's messages.
-		return place.Run(ctx, false, out, "journalctl", "--unit=pghad.service", "--identifier=pghad", "--identifier=systemd",
-			"--lines=10000", "--output=short-iso-precise", "--no-pager")
-	})
-	if cfg.Postgres.StateDir != "" {
-		r.AddState(cfg.Postgres.StateDir)
+		if code := Run(ctx, args, Streams{In: a.In, Out: out, Err: out, Env: a.Env}); code != task.ExitDone {
+			return fmt.Errorf("exit code %d", code)
+		}
+		return nil
 	}
+	r := bugreport.Collect(ctx, cfg, bugreport.Sources{File: file, Version: versionText(), Run: run, Inspect: a.inspector(file)})
 	if ctx.Err() != nil {
 		return task.StopReason(ctx)
 	}
@@ -103,49 +72,4 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 		a.sayf("warning: could not collect all of %s; each file has the reason", strings.Join(r.Incomplete, ", "))
 	}
 	return a.print("wrote " + path + "; read it before you share it\n")
-}
-
-// writeRecords writes the cluster's keys and values, and learns the secrets in its configuration.
-func (a *app) writeRecords(ctx context.Context, out *strings.Builder, file string, r *bugreport.Report) error {
-	c, err := a.open(ctx, clientFlags{file: file, output: "table"})
-	if err != nil {
-		return err
-	}
-	defer c.close()
-	records, err := c.records(ctx)
-	if err != nil {
-		return err
-	}
-	if set, err := config.DecodeRecord(records.Config.Value); err == nil {
-		if merged, err := c.cfg.WithRecord(set); err == nil {
-			r.Learn(merged)
-		}
-	}
-	all, err := c.store.List(ctx, records.Keys.Prefix())
-	for _, kv := range all {
-		if kv.Key != records.Keys.Config() { // show-config has it, unless its secrets are unknown
-			fmt.Fprintf(out, "%s (revision %d)\n%s\n\n", kv.Key, kv.Revision, kv.Value)
-		}
-	}
-	return err
-}
-
-// writeVersions writes the versions of pghad, the operating system and PostgreSQL.
-func writeVersions(ctx context.Context, out *strings.Builder, cfg *config.Config) error {
-	system, _ := os.ReadFile("/etc/os-release") // Not every system has this file.
-	out.WriteString(versionText() + string(system))
-	if err := (setup.Place{}).Run(ctx, true, out, "uname", "-srm"); err != nil || cfg.Postgres.DataDir == "" {
-		return err
-	}
-	// This file has the command line with which the server last started.
-	started, err := os.ReadFile(filepath.Join(cfg.Postgres.DataDir, "postmaster.opts"))
-	if err != nil {
-		return err
-	}
-	out.Write(started)
-	if os.Geteuid() == 0 { // The server's user chooses that program.
-		return nil
-	}
-	program, _, _ := strings.Cut(strings.TrimSpace(string(started)), ` "`)
-	return (setup.Place{}).Run(ctx, true, out, program, "--version")
 }

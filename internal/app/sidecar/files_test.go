@@ -1,4 +1,4 @@
-package cli
+package sidecar
 
 import (
 	"encoding/json"
@@ -20,17 +20,17 @@ func TestWatcherRereadsItsTLSFiles(t *testing.T) {
 	t.Parallel()
 	var log testlog.Buffer
 	old, next := testbed.NewAuthority(t, "old"), testbed.NewAuthority(t, "next")
-	flags := watcherFlags{caFile: filepath.Join(t.TempDir(), "ca.crt")}
-	require.NoError(t, os.WriteFile(flags.caFile, certs.Encode(old.Cert), 0o600))
-	cfg, err := flags.watchConfig(t.Context(), t.TempDir(), slog.New(slog.NewTextHandler(&log, nil)))
+	options := Options{CAFile: filepath.Join(t.TempDir(), "ca.crt")}
+	require.NoError(t, os.WriteFile(options.CAFile, certs.Encode(old.Cert), 0o600))
+	cfg, err := options.watchConfig(t.Context(), t.TempDir(), slog.New(slog.NewTextHandler(&log, nil)))
 	require.NoError(t, err)
 
-	require.NoError(t, os.WriteFile(flags.caFile, nil, 0o600))
+	require.NoError(t, os.WriteFile(options.CAFile, nil, 0o600))
 	for range 2 {
 		require.True(t, cfg.TLS().RootCAs.Equal(old.Pool()))
 	}
-	require.Equal(t, 1, strings.Count(log.String(), flags.caFile))
-	require.NoError(t, os.WriteFile(flags.caFile, certs.Encode(next.Cert), 0o600))
+	require.Equal(t, 1, strings.Count(log.String(), options.CAFile))
+	require.NoError(t, os.WriteFile(options.CAFile, certs.Encode(next.Cert), 0o600))
 	require.True(t, cfg.TLS().RootCAs.Equal(next.Pool()))
 }
 

@@ -1,8 +1,12 @@
-package cli
+package connect
 
 import (
+	"cmp"
+	"context"
 	"crypto/x509"
+	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/url"
 	"os"
@@ -11,6 +15,8 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/preflight"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/pgquote"
 )
@@ -46,16 +52,95 @@ var drivers = map[string]struct {
 	driverSubscription: {false, "add dbname, user and password, and create the subscription WITH (failover = true)"},
 }
 
+// Format selects the form of a connection string, and the route to the servers.
+type Format struct {
+	Driver          string // "" for the settings that both libpq and pgx accept
+	URL             bool
+	Pooled, Proxied bool // connect through PgBouncer or pghad proxy on the application's host
+}
+
+// Resolve replaces an alias of the driver, selects the driver's default route, and checks that the
+// route can reach the target.
+func (f *Format) Resolve(target Target) error {
+	f.Driver = cmp.Or(driverAliases[f.Driver], f.Driver)
+	if _, known := drivers[f.Driver]; !known && f.Driver != "" {
+		names := slices.AppendSeq(slices.Collect(maps.Keys(drivers)), maps.Keys(driverAliases))
+		slices.Sort(names)
+		return fmt.Errorf("invalid --driver %q: expected one of %s", f.Driver, strings.Join(names, ", "))
+	}
+	routeChosen := f.indirect() || target.Node != ""
+	if !routeChosen { // These drivers cannot detect a dead host themselves.
+		f.Pooled = f.Driver == driverNode
+		f.Proxied = f.Driver == driverPq
+	}
+	needsDirect := target.Node != "" || target.Role != "primary" || f.Driver == driverSubscription
+	if f.indirect() && needsDirect {
+		return errors.New("a connection through the proxy or PgBouncer cannot be combined with --node, --role or --driver subscription")
+	}
+	return nil
+}
+
+func (f *Format) indirect() bool { return f.Pooled || f.Proxied }
+
+// Generic reports whether the string names the servers themselves, for no particular driver.
+func (f *Format) Generic() bool { return f.Driver == "" && !f.indirect() }
+
+// Render returns the connection string in a resolved format, and reports what else the client needs.
+func (f *Format) Render(ctx context.Context, ui task.UI, cfg *config.Config, servers Servers) (text string, err error) {
+	note := drivers[f.Driver].note
+	switch {
+	case f.Proxied:
+		servers = servers.throughProxy()
+		note = "this string needs pghad proxy on the application's host; see /usr/share/doc/pghad/docs/applications.md#the-proxy"
+	case f.Pooled:
+		servers = localPgBouncer()
+		note = "this string needs PgBouncer on the application's host; see /usr/share/doc/pghad/docs/applications.md#pgbouncer"
+	}
+	servers.WarnOmitted(ui)
+	servers.driver = f.Driver
+	text = servers.dsn()
+	if f.URL || drivers[f.Driver].onlyURL {
+		if text, err = servers.url(cfg.Initdb); err != nil {
+			return "", err
+		}
+		warnAboutCredentials(ctx, ui, cfg)
+	}
+	if note != "" {
+		ui.Sayf("note: %s", note)
+	}
+	return text, nil
+}
+
+// warnAboutCredentials warns if the user and password in a URL are wrong or missing.
+func warnAboutCredentials(ctx context.Context, ui task.UI, cfg *config.Config) {
+	wrong, _ := preflight.PasswordWarnings(ctx, cfg) // PostgreSQL need not be running here.
+	for _, warning := range wrong {
+		ui.Sayf("warning: %s", warning)
+	}
+	if cfg.Witness.Enabled && cfg.Initdb.PasswordFile == "" {
+		ui.Sayf("warning: the URL has no password, because a witness does not store it; run the command on a database server")
+	} else if cfg.Initdb.Role() == "" {
+		ui.Sayf("warning: the URL has no user, password or database, because initdb.database is not set on this node; "+
+			"add them, or, if pghad init created an empty cluster, run pghad bundle %s and join that bundle here", cmp.Or(cfg.Node, "NODE"))
+	}
+}
+
+// The proxy's default address. Every node's certificate has that name.
+const (
+	ProxyHost = "localhost"
+	ProxyPort = 6433
+)
+
 // localPgBouncer returns the address in examples/pgbouncer/pgbouncer.ini.
-func localPgBouncer() servers {
-	return servers{Hosts: []string{"127.0.0.1"}, Ports: []int{6432}, pooled: true}
+func localPgBouncer() Servers {
+	return Servers{Hosts: []string{"127.0.0.1"}, Ports: []int{6432}, pooled: true}
 }
 
 // throughProxy replaces the servers with the proxy's default address. Only certificates from pghad are known
 // to have that name.
-func (s servers) throughProxy() servers {
-	s.Hosts = []string{proxyHost}
-	s.Ports = []int{proxyPort}
+func (s Servers) throughProxy() Servers {
+	s.Hosts = []string{ProxyHost}
+	s.Ports = []int{ProxyPort}
 	s.omitted = nil
 	s.proxied = true
 	roots, _ := os.ReadFile(s.SSLRootCert) // There is none without TLS.
@@ -71,7 +156,7 @@ const connectTimeout = 2
 
 // parameters returns the driver's connection parameters as name=value, with values escaped by the
 // given function.
-func (s servers) parameters(escape func(string) string) []string {
+func (s Servers) parameters(escape func(string) string) []string {
 	if s.pooled {
 		// There is no timeout, because PgBouncer holds clients during a failover. Before version 1.24,
 		// it does not support named prepared statements by default.
@@ -111,7 +196,7 @@ func (s servers) parameters(escape func(string) string) []string {
 	return list
 }
 
-func (s servers) dsn() string {
+func (s Servers) dsn() string {
 	return fmt.Sprintf("host=%s port=%s %s", strings.Join(s.Hosts, ","), s.portText(), strings.Join(s.parameters(quoteConninfo), " "))
 }
 
@@ -125,7 +210,7 @@ func quoteConninfo(value string) string {
 
 // url returns the connection string as a URL. It includes the initial database and its owner if
 // they are configured.
-func (s servers) url(first config.Initdb) (string, error) {
+func (s Servers) url(first config.Initdb) (string, error) {
 	hosts := make([]string, len(s.Hosts))
 	for i, host := range s.Hosts {
 		hosts[i] = net.JoinHostPort(host, strconv.Itoa(s.Ports[i]))

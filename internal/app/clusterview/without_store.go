@@ -1,7 +1,8 @@
-package cli
+package clusterview
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"strings"
 
@@ -23,20 +24,18 @@ type clusterResponse struct {
 	} `json:"members"`
 }
 
-// withoutStore prints the state of the cluster when the store is unavailable. It queries the local
+// WithoutStore describes the state of the cluster when the store is unavailable. It queries the local
 // node and then the primary, because only the primary knows whether it still accepts writes. It
-// prints nothing if the local node does not respond.
-func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
-	options := a.clientOptions(flags)
-	options.Client = true
+// returns "" if the local node does not respond. The options locate that node's configuration.
+func WithoutStore(ctx context.Context, options config.Options) string {
 	options.Asks = true
 	cfg, err := config.Load(options)
 	if err != nil || cfg.Node == "" {
-		return
+		return ""
 	}
 	asker, err := localnode.OpenClient(cfg)
 	if err != nil {
-		return
+		return ""
 	}
 	defer asker.Close()
 	ask := func(node ha.Peer) (status clusterResponse, ok bool) {
@@ -47,12 +46,12 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 	}
 	own, err := localnode.OwnNode(ctx, cfg)
 	if err != nil {
-		return
+		return ""
 	}
 	by := own.Name
 	status, ok := ask(own)
 	if !ok {
-		return
+		return ""
 	}
 	for _, m := range status.Members {
 		if m.Role != "leader" || m.Name == own.Name {
@@ -63,5 +62,5 @@ func (a *app) withoutStore(ctx context.Context, flags clientFlags) {
 			status = known
 		}
 	}
-	a.sayf("The store is unavailable. Status according to %s:\n  %s", by, strings.Join(append([]string{status.Verdict.Text}, status.Verdict.Details...), "\n  "))
+	return fmt.Sprintf("The store is unavailable. Status according to %s:\n  %s", by, strings.Join(append([]string{status.Verdict.Text}, status.Verdict.Details...), "\n  "))
 }
