@@ -8,13 +8,13 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/pghad/pghad/dcs/internal/recovery"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/internal/input/yamldoc"
 )
 
 // kubeconfig is the supported subset of a kubeconfig file.
@@ -22,7 +22,10 @@ type kubeconfig struct {
 	CurrentContext string `yaml:"current-context"`
 	Contexts       []struct {
 		Name    string
-		Context struct{ Cluster, User, Namespace string }
+		Context struct {
+			Cluster, User string
+			Namespace     strictString
+		}
 	}
 	Clusters []struct {
 		Name    string
@@ -37,7 +40,7 @@ type kubeconfig struct {
 	Users []struct {
 		Name string
 		User struct {
-			Token     string
+			Token     strictString
 			TokenFile string `yaml:"tokenFile"`
 			Cert      string `yaml:"client-certificate"`
 			CertData  string `yaml:"client-certificate-data"`
@@ -46,6 +49,19 @@ type kubeconfig struct {
 			Exec      any
 		}
 	}
+}
+
+// strictString rejects an unquoted number or boolean, because parsers disagree on whether a value
+// such as 010 means 010, 10 or 8.
+type strictString string
+
+// UnmarshalYAML implements yaml.Unmarshaler.
+func (s *strictString) UnmarshalYAML(node *yaml.Node) error {
+	if node.Tag != "!!str" {
+		return errors.New("not a string")
+	}
+	*s = strictString(node.Value)
+	return nil
 }
 
 // FromKubeconfig returns the Access for a context in a kubeconfig file. An empty context selects
@@ -122,12 +138,9 @@ func readKubeconfig(path string, context *string) (Access, error) {
 	if err != nil {
 		return Access{}, err
 	}
-	if _, err := input.CheckYAML(data); err != nil {
+	k, err := parseKubeconfig(data)
+	if err != nil {
 		return Access{}, fmt.Errorf("%s is not a valid kubeconfig: %w", path, err)
-	}
-	var k kubeconfig
-	if err := yaml.Unmarshal(data, &k); err != nil {
-		return Access{}, fmt.Errorf("%s is not a valid kubeconfig: %s", path, strings.SplitN(err.Error(), "\n", 2)[0])
 	}
 	*context = cmp.Or(*context, k.CurrentContext)
 	access, err := k.access(*context, func(file string) string {
@@ -142,6 +155,21 @@ func readKubeconfig(path string, context *string) (Access, error) {
 	return access, nil
 }
 
+func parseKubeconfig(data []byte) (*kubeconfig, error) {
+	root, invalid := yamldoc.Parse(data)
+	if invalid != nil {
+		return nil, invalid
+	}
+	var k kubeconfig
+	err := root.Load(&k)
+	// The library's message quotes the value, which could be a token.
+	if failure, ok := errors.AsType[*yaml.LoadError](err); ok {
+		reason := errors.New("found a repeated key or a value of the wrong type; put quotes around text that looks like a number")
+		return nil, &yamldoc.Error{Line: failure.Mark.Line, Column: failure.Mark.Column, Err: reason}
+	}
+	return &k, err
+}
+
 func (k *kubeconfig) access(context string, at func(string) string) (Access, error) {
 	a := Access{Namespace: "default", TLS: &tls.Config{MinVersion: tls.VersionTLS12}}
 	cluster := ""
@@ -153,7 +181,7 @@ func (k *kubeconfig) access(context string, at func(string) string) (Access, err
 			user = c.Context.User
 			known = true
 			if c.Context.Namespace != "" {
-				a.Namespace = c.Context.Namespace
+				a.Namespace = string(c.Context.Namespace)
 			}
 		}
 	}
@@ -191,7 +219,7 @@ func (k *kubeconfig) access(context string, at func(string) string) (Access, err
 		case u.User.TokenFile != "":
 			a.Token = fileToken(at(u.User.TokenFile))
 		case u.User.Token != "":
-			a.Token = func() (string, error) { return u.User.Token, nil }
+			a.Token = func() (string, error) { return string(u.User.Token), nil }
 		}
 		if u.User.Cert != "" {
 			a.TLS.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/input"
 )
 
 // maxFile is the maximum size of a certificate, key or password file, in bytes.
@@ -84,7 +85,7 @@ func (c *Credentials) read(cfg CredentialsConfig) (*credentialSet, error) {
 		*f.data = data
 	}
 	if cfg.PasswordFile != "" {
-		m.password = strings.TrimRight(strings.TrimPrefix(string(m.files.password), "\ufeff"), "\r\n") // Windows editors add a byte order mark
+		m.password = strings.TrimRight(input.Text(m.files.password), "\r\n")
 		if m.password == "" || strings.ContainsAny(m.password, "\r\n\x00") {
 			return nil, &FileError{"PasswordFile", fmt.Errorf("%s must contain exactly one line with the password", cfg.PasswordFile)}
 		}

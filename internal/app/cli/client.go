@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/dcs"
@@ -20,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/input/yamldoc"
 	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 )
@@ -274,7 +274,7 @@ func (a *app) printJSON(result any) error {
 		return fmt.Errorf("could not encode the result: %w", err)
 	}
 	if a.yaml {
-		if data, err = yaml.JSONToYAML(data); err != nil {
+		if data, err = yamldoc.FromJSON(data); err != nil {
 			return fmt.Errorf("could not encode the result: %w", err)
 		}
 		return a.print(string(data))

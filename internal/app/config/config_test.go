@@ -151,9 +151,9 @@ func TestClientRequiresFewerKeys(t *testing.T) {
 // environment values.
 func TestInvisibleCauses(t *testing.T) {
 	t.Parallel()
-	file := write(t, strings.Replace(minimal, "cluster: ", "cluster:\u00a0", 1))
+	file := write(t, strings.Replace(minimal, "cluster: orders", "cluster: orders\u00a0", 1))
 	_, err := config.Load(config.Options{File: file})
-	require.ErrorContains(t, err, "non-breaking space (U+00A0)")
+	require.ErrorContains(t, err, "U+00A0")
 	_, err = config.Load(config.Options{File: write(t, minimal), Env: []string{`PGHAD_POSTGRES_PORT="5432"`}})
 	require.ErrorContains(t, err, "PGHAD_POSTGRES_PORT: postgres.port: ")
 	require.ErrorContains(t, err, "remove the quotes")

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/goccy/go-yaml"
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
@@ -86,7 +86,5 @@ func decode(t *testing.T, name string, into any) {
 	file, err := os.Open("../../../examples/" + name)
 	require.NoError(t, err)
 	defer file.Close() //nolint:errcheck // the file is only read
-	// Allow duplicate keys, because the decoder reports a key that overrides one from a YAML merge
-	// (<<) as a duplicate.
-	require.NoError(t, yaml.NewDecoder(file, yaml.AllowDuplicateMapKey()).Decode(into))
+	require.NoError(t, yaml.NewDecoder(file).Decode(into))
 }

@@ -42,6 +42,11 @@ func TestScalarsInEverySavedForm(t *testing.T) {
 		"|-\n      a\n      b":    "a\nb",
 		"'null'":                  "null",
 		"010":                     "010",
+		"1e3":                     "1e3",
+		"0x10":                    "0x10",
+		"1_000":                   "1_000",
+		"2024-01-02":              "2024-01-02",
+		`p@ss:w/o$r\d!*&%`:        `p@ss:w/o$r\d!*&%`,
 		"off":                     "off",
 		"é#ü":                     "é#ü",
 	} {
@@ -64,13 +69,41 @@ func TestScalarsInEverySavedForm(t *testing.T) {
 	}
 }
 
-// TestLenientForms verifies forms that libyaml rejects but existing files may contain.
-func TestLenientForms(t *testing.T) {
+// TestUnquotedPunctuation verifies forms that are valid in YAML 1.2, but that older parsers reject.
+func TestUnquotedPunctuation(t *testing.T) {
 	t.Parallel()
-	cfg := load(t, minimal+"  listen: [::1, 127.0.0.1]\n  connect_address: 127.0.0.1\n  parameters: {work_mem:4MB, app.port: :8008, app.text: 'a\tb,\tc'}\n  hba:\n    -\tlocal\tall\tall\tpeer\n")
+	cfg := load(t, minimal+"  listen: [::1, 127.0.0.1]\n  connect_address: 127.0.0.1\n  parameters: {app.port: :8008, app.text: 'a\tb,\tc'}\n  hba:\n    -\tlocal\tall\tall\tpeer\n")
 	require.Equal(t, []string{"::1", "127.0.0.1"}, cfg.Postgres.Listen)
-	require.Equal(t, map[string]string{"work_mem": "4MB", "app.port": ":8008", "app.text": "a\tb,\tc"}, cfg.Postgres.Parameters)
+	require.Equal(t, map[string]string{"app.port": ":8008", "app.text": "a\tb,\tc"}, cfg.Postgres.Parameters)
 	require.Equal(t, []string{"local\tall\tall\tpeer"}, cfg.Postgres.HBA)
+}
+
+// TestAmbiguousTextIsRejected covers text that YAML reads differently than its author intended. The
+// error must name the place and the remedy, and must not reveal a password.
+func TestAmbiguousTextIsRejected(t *testing.T) {
+	t.Parallel()
+	for text, want := range map[string]string{
+		"api: {password:secret}":       `^f:9:7: api: .*space after a colon`,
+		"  listen: [fd00::]":           `^f:9:12: postgres.listen: .*put quotes`,
+		"api:\n  password: *secret":    `^f:10:13: .*put quotes`,
+		"api:\n  password: &secret":    `^f:10:13: api.password: .*put quotes`,
+		"api:\n  password: !secret":    `^f:10:13: api.password: .*put quotes`,
+		"api:\n  password: @secret":    `^f:10:13: .*put quotes`,
+		"api:\n  password: 'secret'#a": `^f:10:21: .*comment`,
+		"api:\n  password: #secret":    `^f:10:3: api.password: has no value`,
+		"api:\n  password: !":          `^f:10:3: api.password: has no value`,
+		"api:\n  password: ~":          `^f:10:3: api.password: has no value`,
+		"api:\n  <<: {username: a}":    `^f:10:3: api: .*merge keys`,
+		"# a\u2028strict: false":       `^f:9:4: .*U\+2028`,
+		"zone: 'a\u0085b'":             `^f:9:9: .*U\+0085`,
+		"# café\xa0":                   `^f:9:7: .*UTF-8`,
+		"  port = 5433\nzone: a":       `^f:\d+:\d+: .*line 9; .*KEY: VALUE`,
+	} {
+		_, err := config.Load(config.Options{File: "f", Text: []byte(minimal + text + "\n")})
+		require.Error(t, err, text)
+		require.Regexp(t, want, err.Error())
+		require.NotContains(t, err.Error(), "secret")
+	}
 }
 
 // BenchmarkEdit performs the work of edit-config with a file, with flags and with a JSON patch. The

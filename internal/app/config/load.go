@@ -9,6 +9,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/pghad/pghad/internal/input"
 )
 
 // Options specifies the sources of a configuration.
@@ -63,7 +65,7 @@ func (l *loader) finish(r *Record) (*Config, error) {
 	l.config.record = r
 	l.fromRecord(r)
 	if len(l.problems) > 0 {
-		return nil, &Error{Problems: l.withCauses(LikelyCauses(l.opts.File, l.text))}
+		return nil, &Error{Problems: l.withCauses(nil)}
 	}
 	l.derive()
 	l.check()
@@ -102,7 +104,6 @@ type loader struct {
 	config   *Config
 	unread   bool // the file could not be read, so missing keys are not reported
 	problems []Problem
-	text     []byte // the content of the file
 }
 
 func (l *loader) problem(at origin, key, sentence string) {
@@ -145,7 +146,6 @@ func (l *loader) fromFile(name string) {
 			return
 		}
 	}
-	l.text = data
 	v, problem := parse(name, data)
 	if problem != nil {
 		l.unread = true
@@ -193,6 +193,9 @@ func (l *loader) walk(prefix string, v value) {
 
 // suggest returns a hint for an unknown key.
 func (l *loader) suggest(prefix, name string) string {
+	if r, found := findInvisible(name); found {
+		return fmt.Sprintf("retype it without the invisible or typographic character %U", r)
+	}
 	names := l.names(prefix)
 	if suggestion := nearestName(name, names); suggestion != "" {
 		return "did you mean " + suggestion + "?"
@@ -301,7 +304,7 @@ func ReadSecretFile(path string) (Secret, error) {
 	if err != nil {
 		return Secret{}, fmt.Errorf("%s: %s", path, fileProblem(err))
 	}
-	text := strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n") // Windows editors add a byte order mark
+	text := strings.TrimRight(input.Text(data), "\r\n")
 	if text == "" || len(text) > maxSecret || strings.ContainsAny(text, "\r\n\x00") {
 		return Secret{}, fmt.Errorf("%s: invalid password file; it must contain only the password, on one line", path)
 	}

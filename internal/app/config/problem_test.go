@@ -13,6 +13,9 @@ import (
 const noAuthMessage = "but the API has no authentication; set api.username and api.password_file, " +
 	"enable api.tls.client_certificates, or listen on a loopback address"
 
+// syntaxHint is the end of the error message for invalid YAML.
+const syntaxHint = `; indent with spaces, write KEY: VALUE, and put quotes around a value that has punctuation, as in ["*", "fd00::"]`
+
 // TestProblems verifies that each error message contains the position, the key and a hint. FILE
 // stands for the path of the configuration file.
 func TestProblems(t *testing.T) {
@@ -35,7 +38,7 @@ func TestProblems(t *testing.T) {
 			"FILE:10:3: tags.frobnicate: unknown key; put custom tags in tags.free, as in {rack: r12}; the built-in tags are nofailover, nosync, failover_priority, noloadbalance, nowarm, clonefrom, replicatefrom, free",
 		},
 		{"prefix of a key", minimal + "api: {user: x, listen: \"127.0.0.1:1\"}\n", nil, "FILE:9:7: api.user: unknown key; did you mean username?"},
-		{"tab", minimal + "tags:\n\tnosync: true\n", nil, "FILE:10:1: invalid YAML: found a tab; indent with spaces"},
+		{"tab", minimal + "tags:\n\tnosync: true\n", nil, "FILE:10:1: invalid YAML: found character that cannot start any token" + syntaxHint},
 		{"UTF-16", "\xff\xfec\x00l\x00", nil, "FILE: invalid encoding; save the file as UTF-8"},
 		{"Patroni's name", minimal + "scope: orders\n", nil, "FILE:9:1: scope: is a Patroni key; use cluster, or convert the whole file with pghad migrate --from-patroni FILE"},
 		{"Patroni's section", minimal + "etcd3: {hosts: [a]}\n", nil, "FILE:9:1: etcd3: is a Patroni key; set dcs.endpoints"},
@@ -108,9 +111,9 @@ func TestProblems(t *testing.T) {
 		{"scalar instead of a section", minimal + "timing: fast\n", nil, "FILE:9:9: timing: found a single value, but expected a section with the keys ttl, renew, margin, observe, request, removal_delay, election_timeout, silence"},
 		{"no value", replace("node: a", "node:"), nil, "FILE:2:1: node: has no value; add one or remove the key"},
 		{"missing", replace("node: a\n", ""), nil, "FILE: node: is required (name of this node, which must be unique in the cluster); set it in the file, or set PGHAD_NODE"},
-		{"twice", minimal + "node: b\n", nil, `FILE:9:1: invalid YAML: mapping key "node" already defined at [2:1]`},
-		{"invalid YAML", "cluster: [", nil, "FILE:1:10: invalid YAML: sequence end token ']' not found"},
-		{"anchor", replace("node: a", "node: &x a"), nil, "FILE:2:7: the YAML feature Anchor is not supported; specify the value directly"},
+		{"twice", minimal + "node: b\n", nil, "FILE:9:1: node: is set twice; remove one of the values"},
+		{"invalid YAML", "cluster: [", nil, "FILE:2:1: invalid YAML: did not find expected node content" + syntaxHint},
+		{"anchor", replace("node: a", "node: &x a"), nil, "FILE:2:7: node: YAML anchors and tags are not supported; put quotes around a value that starts with & or !"},
 		{"two documents", minimal + "---\nnode: b\n", nil, "FILE:9:1: unexpected second YAML document; the file must contain only one"},
 		{"list at the top level", "- cluster\n", nil, "FILE:1:1: expected keys such as cluster: NAME, but found a list"},
 		{"bad name", replace("cluster: orders", "cluster: Orders"), nil, `FILE:1:10: cluster: "Orders": must have 1 to 63 characters from a-z, 0-9, - and _, starting with a letter or digit`},

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -92,13 +91,9 @@ func DecodeRecord(stored record.Config) (*Record, error) {
 func ParseRecord(name string, data []byte) (*Record, error) {
 	root, problem := parse(name, data)
 	if problem != nil {
-		return nil, &Error{append(LikelyCauses(name, data), *problem)}
+		return nil, &Error{[]Problem{*problem}}
 	}
-	r, err := newRecord(flatten("", root.fields))
-	if invalid, ok := errors.AsType[*Error](err); ok {
-		return nil, &Error{append(LikelyCauses(name, data), invalid.Problems...)}
-	}
-	return r, err
+	return newRecord(flatten("", root.fields))
 }
 
 // flatten converts nested sections into fields with dotted names.

@@ -68,7 +68,7 @@ func FromPatroni(files [][]byte, site Site) (Result, error) {
 	c.load(local)
 	if c.get("scope").text() == "" || c.get("postgresql.data_dir").text() == "" {
 		return Result{}, errors.New("not a Patroni node configuration: scope or postgresql.data_dir is missing; " +
-			"if Patroni gets them from PATRONI_ environment variables, run this command with the same variables" + likelyCauses(files...))
+			"if Patroni gets them from PATRONI_ environment variables, run this command with the same variables")
 	}
 	if slices.ContainsFunc(c.below("citus"), func(s *setting) bool { return s.value != nil }) {
 		return Result{}, errors.New("citus: Citus clusters cannot be migrated, because pghad does not manage Citus groups")
@@ -437,12 +437,6 @@ func (c *converter) remaining() {
 		{"pghad writes its log to standard error, in its own format", []string{"log"}},
 	} {
 		c.report(group.text, unhandled(c.below(group.paths...))...)
-	}
-	for _, s := range unhandled(c.all) {
-		// YAML reads a section as one string if all of its lines have the form name = value.
-		if causes := config.LikelyCauses("", []byte(s.text())); len(causes) > 0 && s.keys[len(s.keys)-1] == "parameters" {
-			c.report("was not converted: "+causes[0].Sentence, s)
-		}
 	}
 	c.report(unrecognized, unhandled(c.all)...)
 }

@@ -16,7 +16,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/test/prove"
 )
 
@@ -296,7 +295,8 @@ func TestBadInput(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                             "not a Patroni node configuration",
 		"scope: [a":                    "invalid YAML: ",
-		"a:\n\tb: c":                   "instead of tabs",
+		"a:\n\tb: c":                   "indent with spaces",
+		"a: &a [*a]":                   "levels deep",
 		"- a":                          "not a Patroni configuration",
 		"scope: {a: b}\npostgresql: 5": "not a Patroni node configuration",
 		minimal + "---\nname: b":       "second YAML document",
@@ -305,23 +305,6 @@ func TestBadInput(t *testing.T) {
 		_, err := FromPatroni([][]byte{[]byte(text)}, site)
 		require.ErrorContains(t, err, want, text)
 	}
-	var multiplying strings.Builder
-	for i := range 20 {
-		fmt.Fprintf(&multiplying, "a%d: &a%[1]d [%s]\n", i+1, strings.Repeat(fmt.Sprintf("*a%d, ", i), 9))
-	}
-	for _, c := range []struct {
-		text string
-		want error
-	}{
-		{strings.Repeat("[", 100_000), input.ErrDepth},
-		{"a: &a [*a]", input.ErrDepth},
-		{"a0: &a0 x\n" + multiplying.String(), input.ErrEntries},
-		{"a: &a " + strings.Repeat("x", 1000) + "\nb: [" + strings.Repeat("*a,", 2000) + "]", input.ErrSize},
-		{strings.Repeat("#", input.MaxSize+1), input.ErrSize},
-	} {
-		_, err := FromPatroni([][]byte{[]byte(c.text)}, site)
-		require.ErrorIs(t, err, c.want, "%.40s", c.text)
-	}
 }
 
 func TestPastedInput(t *testing.T) {
@@ -329,19 +312,8 @@ func TestPastedInput(t *testing.T) {
 	site := newSite(t, nil)
 	const parameters = minimal + "  parameters:\n"
 	for text, want := range map[string]string{
-		"```yaml\n" + minimal + "```\n":                            "line 1, column 1: .*```",
-		parameters + "    log_line_prefix: %m\n":                   "line 8, column 22: .*%",
-		parameters + "    work_mem: 4MB\x1b\n":                     `line 8, column 18: .*U\+001B`,
-		parameters + "    work_mem: 4MB\n    wal_buffers = 16MB\n": "line 9, column 5: .*wal_buffers: 16MB",
-		strings.Replace(minimal, "scope: ", "\u200bscope: ", 1):    `line 1, column 1: .*U\+200B`,
-	} {
-		_, err := FromPatroni([][]byte{[]byte(text)}, site)
-		require.Error(t, err, text)
-		require.Regexp(t, want, err.Error())
-	}
-	for text, want := range map[string]string{
 		parameters + "    archive_mode: on\n    archive_command: cp\u00a0%p /wal\n": `postgres.archive.command: .*U\+00A0`,
-		parameters + "    shared_buffers = 256MB\n":                                 "postgresql.parameters: .*shared_buffers: 256MB",
+		parameters + "    shared_buffers = 256MB\n":                                 "postgresql.parameters: .*not converted",
 		minimal + "  pg_hba:\n  - host all all all\u00a0md5\n":                      `postgres.hba: .*U\+00A0`,
 	} {
 		require.Regexp(t, want, fmt.Sprint(convert(t, text, site).Notes))

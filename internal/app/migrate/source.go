@@ -1,10 +1,8 @@
 package migrate
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"math"
 	"os"
@@ -14,10 +12,10 @@ import (
 	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
-	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/input"
+	"github.com/pghad/pghad/internal/input/yamldoc"
 	"github.com/pghad/pghad/internal/osuser"
 )
 
@@ -30,7 +28,7 @@ func parseDocument(data []byte) (document, error) {
 	value, err := parseValue(data)
 	root, isMap := value.(document)
 	if err == nil && value != nil && !isMap {
-		return nil, errors.New("not a Patroni configuration: expected keys such as scope: NAME" + likelyCauses(data))
+		return nil, errors.New("not a Patroni configuration: expected keys such as scope: NAME")
 	}
 	if root == nil {
 		root = document{}
@@ -39,76 +37,25 @@ func parseDocument(data []byte) (document, error) {
 }
 
 func parseValue(data []byte) (any, error) {
-	if len(data) > input.MaxSize {
-		return nil, input.ErrSize
+	root, err := yamldoc.Parse(data)
+	if err != nil {
+		return nil, err
 	}
-	var root, second yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(data))
-	err := decoder.Decode(&root)
-	if err == nil {
-		if err = decoder.Decode(&second); err == nil {
-			return nil, fmt.Errorf("line %d: unexpected second YAML document; the file must contain only one", second.Line)
-		}
-	}
-	switch {
-	case !errors.Is(err, io.EOF) && strings.Contains(err.Error(), "exceeded max depth"):
-		return nil, input.ErrDepth
-	case !errors.Is(err, io.EOF):
-		return nil, errors.New("invalid YAML: " + strings.TrimPrefix(firstLine(err.Error()), "yaml: ") + tabHint(data) + likelyCauses(data))
-	case len(root.Content) == 0:
-		return nil, nil //nolint:nilnil // an empty document has no value
-	}
-	return (&expansion{}).value(root.Content[0], 1)
+	return valueOf(root)
 }
 
-var tabIndentation = regexp.MustCompile(`(?m)^ *\t`)
-
-// tabHint returns a suffix for a syntax error in a document that is indented with tabs.
-func tabHint(data []byte) string {
-	if tabIndentation.Match(data) {
-		return "; indent with spaces instead of tabs"
-	}
-	return ""
-}
-
-// likelyCauses returns config.LikelyCauses as a suffix for an error message, with one line per cause.
-func likelyCauses(files ...[]byte) string {
-	var text strings.Builder
-	for _, data := range files {
-		for _, cause := range config.LikelyCauses("", data) {
-			text.WriteString("\n" + cause.String())
-		}
-	}
-	return text.String()
-}
-
-// expansion converts YAML nodes to values. It applies the input limits to the result, so an alias
-// counts each time that it is used.
-type expansion struct{ entries, size int }
-
-func (e *expansion) value(node *yaml.Node, depth int) (any, error) {
+// valueOf converts a YAML node, and expands its aliases.
+func valueOf(node *yaml.Node) (any, error) {
 	if node.Kind == yaml.AliasNode {
 		node = node.Alias
 	}
-	e.size += len(node.Value)
-	switch {
-	case e.size > input.MaxSize:
-		return nil, fmt.Errorf("line %d: %w when its aliases are expanded", node.Line, input.ErrSize)
-	case node.Kind == yaml.ScalarNode:
+	if node.Kind == yaml.ScalarNode {
 		return scalar(node), nil
-	case depth > input.MaxDepth:
-		return nil, fmt.Errorf("line %d: %w", node.Line, input.ErrDepth)
 	}
 	items := make([]any, len(node.Content))
 	for i, child := range node.Content {
-		if node.Kind == yaml.SequenceNode || i%2 == 0 {
-			e.entries++
-		}
-		if e.entries > input.MaxEntries {
-			return nil, fmt.Errorf("line %d: %w, counting each use of an alias", child.Line, input.ErrEntries)
-		}
 		var err error
-		if items[i], err = e.value(child, depth+1); err != nil {
+		if items[i], err = valueOf(child); err != nil {
 			return nil, err
 		}
 	}
@@ -128,8 +75,6 @@ func mapping(node *yaml.Node, items []any) (document, error) {
 		switch list, isList := items[i+1].([]any); {
 		case !isScalar:
 			return nil, fmt.Errorf("line %d: invalid key; use a plain name followed by a colon", node.Content[i].Line)
-		case len(key) > input.MaxKey:
-			return nil, fmt.Errorf("line %d: %w", node.Content[i].Line, input.ErrKey)
 		case node.Content[i].Tag != "!!merge":
 			result[key] = items[i+1]
 		case isList:
@@ -163,7 +108,7 @@ var (
 func scalar(node *yaml.Node) any {
 	digits := strings.ReplaceAll(node.Value, "_", "")
 	switch {
-	case node.Tag == "!!null":
+	case yamldoc.IsNull(node):
 		return nil
 	case node.Style != 0 && node.Tag == "!!str":
 		return node.Value

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/input"
 	"github.com/pghad/pghad/internal/osuser"
 )
 
@@ -85,7 +86,7 @@ func readFile(path string) (string, error) {
 	if len(data) > maxFile {
 		return "", fmt.Errorf("%s is larger than the limit of %d KiB; check that it is the right file", path, maxFile>>10)
 	}
-	return strings.TrimPrefix(string(data), "\ufeff"), err // Windows editors add a byte order mark.
+	return input.Text(data), err
 }
 
 // ReadStoreFile reads and validates the file at path, which becomes the node's file with the given
@@ -119,7 +120,7 @@ func ReadBundle(in io.Reader) (Bundle, error) {
 	case bytes.HasPrefix(data, []byte("\xff\xfe")) || bytes.HasPrefix(data, []byte("\xfe\xff")):
 		return b, errors.New("was converted to UTF-16; copy the original file again, for example with scp")
 	}
-	if err := json.Unmarshal(bytes.TrimPrefix(data, []byte("\ufeff")), &b); err != nil || b.Format == 0 {
+	if err := json.Unmarshal([]byte(input.Text(data)), &b); err != nil || b.Format == 0 {
 		return b, errors.New("is not a join bundle, or is incomplete; copy it again, or create one with pghad bundle")
 	}
 	if b.Format < formatComplete || b.Format > formatWitness {
