@@ -18,7 +18,7 @@ func parse(name string, data []byte) (value, *Problem) {
 	root, err := yamldoc.Parse(data)
 	if err != nil {
 		at := origin{file: name, line: err.Line, column: err.Column}
-		return value{}, &Problem{Where: at.String(), Sentence: err.Err.Error()}
+		return value{}, &Problem{Where: at.String(), Sentence: err.Err.Error() + invisibleLineHint(data)}
 	}
 	v, problem := fromNode(name, "", root)
 	switch {

@@ -2,7 +2,10 @@ package config
 
 import (
 	"fmt"
+	"strings"
 	"unicode"
+
+	"github.com/pghad/pghad/internal/input"
 )
 
 // Warnings reports the values that contain an invisible or typographic character. A shell and
@@ -33,6 +36,16 @@ func (c *Config) Warnings() []Problem {
 		warnings = append(warnings, c.Remark(key.Name, sentence))
 	}
 	return warnings
+}
+
+// invisibleLineHint returns a suffix for a syntax error, whose cause the reader might not see.
+func invisibleLineHint(data []byte) string {
+	for i, line := range strings.Split(input.Text(data), "\n") {
+		if _, found := findInvisible(line); found {
+			return fmt.Sprintf("; line %d contains an invisible or typographic character", i+1)
+		}
+	}
+	return ""
 }
 
 // findInvisible returns the first character that is invisible or resembles ASCII punctuation.

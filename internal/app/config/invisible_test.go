@@ -47,6 +47,7 @@ func TestPastedCharacterExplainsError(t *testing.T) {
 	for text, want := range map[string]string{
 		"  hba:\n    - host all all all\u00a0md5\n": `^f:10:5: postgres.hba: .*U\+00A0`,
 		"\u00a0\u00a0port: 5433\n":                  `^f:9:1: .*U\+00A0`,
+		"  port:\u00a05433\nzone: a\n":              `line 9 contains an invisible`,
 		"  po\u200brt: 5433\n":                      `^f:9:3: .*U\+200B`,
 	} {
 		_, err := config.Load(config.Options{File: "f", Text: []byte(minimal + text)})

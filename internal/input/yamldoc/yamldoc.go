@@ -22,17 +22,17 @@ const (
 	maxEntries = 10_000 // map keys and list elements
 	maxKey     = 256    // length of a map key in bytes
 
-	// Entries can be counted only after parsing, when 1 MiB may have become a million nodes. Every
-	// entry needs a separator, so this limit bounds the memory of the parser.
-	maxSeparators = 10 * maxEntries
-	separators    = ",:-?[{"
+	// Entries can be counted only after parsing, when 1 MiB may have become a million tokens and
+	// nodes. Each of those needs an indicator character, so this limit bounds the parser's memory.
+	maxIndicators = 10 * maxEntries
+	indicators    = `,:-?[]{}"'#&*!|>%`
 )
 
 var (
 	errDepth      = fmt.Errorf("input is nested more than %d levels deep", maxDepth)
 	errEntries    = fmt.Errorf("input has more than %d keys and list elements", maxEntries)
 	errKey        = fmt.Errorf("input has a key that is longer than %d bytes", maxKey)
-	errSeparators = fmt.Errorf("input has more than %d of the characters %s", maxSeparators, separators)
+	errIndicators = fmt.Errorf("input has more than %d punctuation characters", maxIndicators)
 	errSecond     = errors.New("unexpected second YAML document; the file must contain only one")
 	errCharacter  = errors.New("found a control character or an invalid encoding; remove the character, or save the file as UTF-8")
 	errLineBreak  = errors.New("found an invisible line separator (U+0085, U+2028 or U+2029); remove it")
@@ -103,7 +103,7 @@ func IsNull(scalar *yaml.Node) bool {
 type source struct {
 	data       []byte
 	offset     int
-	separators int
+	indicators int
 	exceeded   error // the parser does not wrap the error of checkDepth
 }
 
@@ -115,12 +115,12 @@ func (s *source) Read(buffer []byte) (int, error) {
 	n := copy(buffer, s.data[s.offset:])
 	s.offset += n
 	for _, b := range buffer[:n] {
-		if strings.IndexByte(separators, b) >= 0 {
-			s.separators++
+		if strings.IndexByte(indicators, b) >= 0 {
+			s.indicators++
 		}
 	}
-	if s.separators > maxSeparators {
-		s.exceeded = errSeparators
+	if s.indicators > maxIndicators {
+		s.exceeded = errIndicators
 	}
 	return n, s.exceeded
 }

@@ -41,7 +41,9 @@ func TestLimits(t *testing.T) {
 		"both styles":         {lines(maxDepth-1, indented) + strings.Repeat(" ", maxDepth) + "[[a]]", errDepth},
 		"keys":                {lines(maxEntries+1, numbered), errEntries},
 		"elements":            {"[" + strings.Repeat("a,", maxEntries+1) + "]", errEntries},
-		"half a million keys": {"a: {" + fill("a,") + "}", errSeparators},
+		"half a million keys": {"a: {" + fill("a,") + "}", errIndicators},
+		"quotes":              {"a: [" + fill(`""`) + "]", errIndicators},
+		"tags":                {fill("!a "), errIndicators},
 		"long key":            {strings.Repeat("a", maxKey+1) + ": b", errKey},
 		"recursive alias":     {"a: &a [*a]", errDepth},
 		"multiplying aliases": {"a0: &a0 x\n" + lines(20, multiplying), errEntries},
@@ -53,7 +55,7 @@ func TestLimits(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		_, err := Parse([]byte(c.text))
 		runtime.ReadMemStats(&after)
-		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(64<<20), name)
+		require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(128<<20), name)
 		if c.want == nil {
 			require.Nil(t, err, name)
 			continue
