@@ -109,6 +109,11 @@ type source struct {
 
 // Read implements io.Reader.
 func (s *source) Read(buffer []byte) (int, error) {
+	// Fail every further call, because the parser ignores an error while it looks for comments.
+	if s.indicators > maxIndicators {
+		s.exceeded = errIndicators
+		return 0, s.exceeded
+	}
 	if s.offset == len(s.data) {
 		return 0, io.EOF
 	}
@@ -119,10 +124,7 @@ func (s *source) Read(buffer []byte) (int, error) {
 			s.indicators++
 		}
 	}
-	if s.indicators > maxIndicators {
-		s.exceeded = errIndicators
-	}
-	return n, s.exceeded
+	return n, nil
 }
 
 func (s *source) checkDepth(depth int, _ *yaml.DepthContext) error {

@@ -43,6 +43,7 @@ func TestLimits(t *testing.T) {
 		"elements":            {"[" + strings.Repeat("a,", maxEntries+1) + "]", errEntries},
 		"half a million keys": {"a: {" + fill("a,") + "}", errIndicators},
 		"quotes":              {"a: [" + fill(`""`) + "]", errIndicators},
+		"comments":            {fill("#\n"), errIndicators},
 		"tags":                {fill("!a "), errIndicators},
 		"long key":            {strings.Repeat("a", maxKey+1) + ": b", errKey},
 		"recursive alias":     {"a: &a [*a]", errDepth},
@@ -62,6 +63,16 @@ func TestLimits(t *testing.T) {
 		}
 		require.NotNil(t, err, name)
 		require.ErrorIs(t, err, c.want, name)
+	}
+}
+
+// TestInvalidCharacterInComment verifies that the parser's lookahead, which ignores errors, never
+// ends a document early.
+func TestInvalidCharacterInComment(t *testing.T) {
+	t.Parallel()
+	for n := range 1100 {
+		_, err := Parse([]byte("a: 1\n" + strings.Repeat("#\n", n) + "#\x01\nb: 2\n"))
+		require.Equal(t, &Error{n + 2, 2, errCharacter}, err)
 	}
 }
 
