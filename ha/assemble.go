@@ -219,6 +219,7 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 		slots:       slots,
 		source:      source,
 		access:      n.access,
+		guard:       &guardDeadline{env: e},
 		coordinator: coordinator,
 	}
 	n.leader.runPieces = n.leader.stepPieces

@@ -32,7 +32,7 @@ func (n *Node) drainServer(ctx context.Context) {
 // stopPrimary performs a planned stop of the leader's server. It falls back to an immediate shutdown
 // if the clean one makes no progress for the given time.
 func (n *Node) stopPrimary(ctx context.Context, limit time.Duration) error {
-	n.leader.activeTerm.plannedStop = true
+	n.leader.activeTerm.stop = stopDone
 	return n.server.stopPrimary(ctx, limit)
 }
 

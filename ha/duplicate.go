@@ -225,16 +225,15 @@ func (d *duplicateDetector) inactiveDuplicate(records Records) string {
 
 // stepAside leaves the cluster to the agent that owns this node's name, and registers this agent as
 // a duplicate. It stops the local server except in maintenance mode.
-func (n *Node) stepAside(ctx context.Context, server pg.Status, why string) (time.Duration, error) {
-	n.why = why
+func (n *Node) stepAside(ctx context.Context, server pg.Status, why string) (outcome, error) {
 	n.publisher.releaseMemberLock(ctx)
 	n.publisher.releaseAlive(ctx)
 	n.hold(ctx, &n.duplicate.notice, n.keys.Namesake(n.cfg.Name), string(stored.Encode(stored.Namesake{
 		Format: stored.Format, Place: n.cfg.Place, ConnURL: n.connURL(), Version: n.cfg.Version,
 	})))
 	if server.Ended() || n.memory.State().Maintenance {
-		return n.cfg.Timing.Observe, nil
+		return n.later().withReason(why), nil
 	}
 	n.cfg.Logger.Log(ctx, slog.LevelWarn, "stopping PostgreSQL", "because", why)
-	return 0, n.server.stopWithin(ctx, n.cfg.Timing.TTL)
+	return outcome{why: why}, n.server.stopWithin(ctx, n.cfg.Timing.TTL)
 }

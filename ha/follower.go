@@ -10,10 +10,6 @@ import (
 
 	"github.com/pghad/pghad/ha/internal/follow"
 	"github.com/pghad/pghad/ha/internal/reach"
-	"github.com/pghad/pghad/ha/record"
-	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/decide/cascade"
-	"github.com/pghad/pghad/internal/decide/election"
 	"github.com/pghad/pghad/internal/decide/rejoin"
 	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/localstate"
@@ -26,8 +22,8 @@ import (
 // follower is the part of a node that is active while the node is not the leader. It streams from
 // the leader, votes if there is no leader, or waits. Only the loop's goroutine uses it.
 //
-// Each of elect, follow, serveReads and maintenanceStep is one reconcile step. It builds the input
-// for package follow from the observation and passes the resulting plan to an executor.
+// Each of follow, elect, serveReads and maintenanceStep is one reconcile step. It builds the input
+// for package follow from the observation, executes the resulting plan, and returns the outcome.
 type follower struct {
 	*env
 
@@ -97,140 +93,15 @@ func (f *follower) replicaState(v observation) follow.Replica {
 	return r
 }
 
-// elect is the reconcile step of a node without a working leader. It returns the node's term if the
-// node has won the election.
-func (f *follower) elect(ctx context.Context, v observation, urgent bool) (won *Office, pause time.Duration, err error) {
-	state := v.records.Failover.Value
-	local := f.memory.State()
-	// A primary that resigned because it was cut off from its members abstains for longer than
-	// an election takes to start and to wait for a missing vote. Otherwise it would win with its
-	// unreplicated WAL and stall again. The node stops abstaining when it follows a later term.
-	abstention := 2 * (f.cfg.Timing.ElectionTimeout + f.cfg.Timing.TTL)
-	view := follow.Leaderless{
-		Replica:         f.replicaState(v),
-		LeaderSuspected: v.records.Leader.Held(),
-		WasIsolated:     f.cfg.Clock.Since(f.isolatedAt) < abstention && !promisedLaterTerm(local),
-		Promised:        f.promiseLeft(),
-		Data:            v.data == role.DataPresent || belowMinRecoveryPoint(local),
-		Aside:           f.oldData(v.server.Ended() && v.disk.Kept, 0),
-		Own:             state.Winner == f.self(),
-		CanWait:         urgent && f.othersCanAck(v.records),
-		Chosen:          clusterstate.ChosenByOperator(v.records) == f.self() && !local.Copying,
-	}
-	if view.Own || state.Phase == stored.PhaseWon {
-		view.Winner = state.Winner.Node
-	}
-	plan := follow.Elect(view)
-	return f.joinElection(ctx, plan, v.records, urgent)
-}
-
-// joinElection prepares the server as the plan specifies and runs one step of the Elector. A voter
-// does not stream, so the node releases the lock quorum/members/<host>. It normally does so before
-// it votes, but postpones the release until after the election if clients are waiting. The node
-// remains a recorded member.
-func (f *follower) joinElection(ctx context.Context, plan follow.Plan, records Records, urgent bool) (won *Office, pause time.Duration, err error) {
-	f.why = plan.Why
-	if plan.Action == follow.Depose {
-		return f.vote(ctx, records, shortPause)
-	}
-	if plan.Action == follow.Promised {
-		return f.vote(ctx, records, min(plan.For, f.cfg.Timing.Observe))
-	}
-	if !urgent {
-		f.publisher.releaseMemberLock(ctx)
-	}
-	if plan.Action != follow.Stay && plan.Action != follow.Wait {
-		f.server.clearUpstream()
-	}
-	switch plan.Action {
-	case follow.RestoreOldData:
-		return nil, 0, f.restoreOldData(ctx, plan.Why)
-	case follow.Abstain:
-		return nil, f.cfg.Timing.Observe, errors.Join(plan.Err, f.leaveElection(ctx))
-	case follow.Wait:
-		return nil, shortPause, nil
-	case follow.StayIsolated:
-		if err := f.isolate(ctx, plan.Isolation); err != nil && !f.dataUnusable(err) {
-			f.cfg.Logger.WarnContext(ctx, "could not prepare the server to follow the new primary", "error", err)
-		}
-	case follow.StartAlone:
-		if err := f.startStandby(ctx, pg.Upstream{}); err != nil {
-			// The node gives up the coordinator role whether or not it was able to vote.
-			voteErr := f.voteWithoutServer(ctx, records)
-			leaveErr := f.leaveElection(ctx)
-			return nil, 0, errors.Join(err, voteErr, leaveErr)
-		}
-	case follow.MarkConsistent:
-		return nil, 0, f.markConsistent()
-	default: // the server is ready
-	}
-	won, pause, err = f.vote(ctx, records, shortPause)
-	if errors.Is(err, ErrRolledBack) {
-		return nil, 0, f.beginIncarnation(ctx, noTerm(records), 0, err)
-	}
-	return won, pause, err
-}
-
-// vote runs one step of the Elector. It returns the pause argument, or zero if the next step can
-// run immediately.
-func (f *follower) vote(ctx context.Context, records Records, pause time.Duration) (*Office, time.Duration, error) {
-	out, err := f.elector.Step(ctx, records)
-	if out.Plan.Action == election.CastVote || out.Plan.Action == election.CatchUp {
-		f.server.clearUpstream() // the server may have been isolated
-	}
-	if out.Plan.Action == election.TakeOver && !slices.Contains(f.unopened, out.Plan.ID) {
-		f.unopened = append(f.unopened, out.Plan.ID)
-	}
-	f.why = out.Plan.Why
-	if out.Office != nil {
-		f.preserved = ""
-	}
-	if out.Office != nil || out.Again {
-		pause = 0
-	}
-	return out.Office, pause, err
-}
-
-// noteOpenAccess forgets this node's failures as a winner once a primary accepts connections.
-func (f *follower) noteOpenAccess(v observation) {
-	published := v.records.Status.Value
-	openHere := v.server.IsPrimary() && v.server.GateOpen
-	openOnLeader := published.Gate == "open" && published.Term == v.records.Failover.Value.ID
-	if openHere || openOnLeader {
-		f.unopened = nil
-	}
-}
-
-// voteWithoutServer lets the Elector vote from the files once the server has failed to start several
-// times. The other nodes may need that vote although this node cannot be promoted.
-func (f *follower) voteWithoutServer(ctx context.Context, records Records) error {
-	if !f.cfg.Postgres.Supports(pg.FeatureStoppedPosition) || f.server.starts.failed < immediateStarts {
-		return nil
-	}
-	if !slices.Contains(clusterstate.MissingVotes(records), f.self()) {
-		return nil
-	}
-	_, _, err := f.vote(ctx, records, 0)
-	return err
-}
-
-// leaveElection gives up the coordinator role if this node holds it. The node has no server to vote
-// with, so it might never reach the step that names a winner.
-func (f *follower) leaveElection(ctx context.Context) error {
-	ctx, cancel := f.request(ctx, "leaving the election")
-	defer cancel()
-	return f.elector.Leave(ctx)
-}
-
 // follow is the reconcile step of a replica that has a leader. It works toward streaming from the
 // leader, as far as the recorded term, the leader's timeline and the node's own history allow.
-func (f *follower) follow(ctx context.Context, v observation, urgent bool) (time.Duration, error) {
+func (f *follower) follow(ctx context.Context, v observation, urgent bool) (outcome, error) {
 	if !urgent && !f.replicaState(v).Eligible() {
 		f.publisher.releaseMemberLock(ctx)
 	}
 	term, err := currentTerm(v.records)
 	if err != nil {
-		return shortPause, err
+		return soon(), err
 	}
 	// The leader must learn within a TTL whether a failover would help; see lead.FailoverIsFutile.
 	if leader, _ := v.records.Member(term.Primary); !leader.SessionFailure.IsZero() {
@@ -309,51 +180,40 @@ func (f *follower) view(v observation, term followedTerm, to follow.Target) foll
 	return view
 }
 
-// step obtains a plan from the decide function and passes it to its executor.
-func (f *follower) step(ctx context.Context, v observation, term followedTerm, view follow.View, decide func(follow.View) follow.Plan) (time.Duration, error) {
-	plan, err := f.plan(ctx, term.system, &view, decide)
+// step decides on a plan with the decide function, and executes it.
+func (f *follower) step(ctx context.Context, v observation, term followedTerm, view follow.View, decide func(follow.View) follow.Plan) (outcome, error) {
+	plan, view, err := f.decide(ctx, term.system, view, decide)
 	if err != nil {
-		return shortPause, err
+		return soon(), err
 	}
+	var out outcome
 	switch plan.Action {
 	case follow.Keep:
-		return f.keepFollowing(ctx, v, term)
+		return f.keepFollowing(ctx, v, term, plan.Why)
 	case follow.RaiseLimits:
 		return f.raiseLimits(ctx, v, term)
 	case follow.CatchUp:
-		return 0, f.catchUp(ctx, v, term, plan, view.Holds())
+		err = f.catchUp(ctx, v, term, plan, view.Holds())
 	case follow.Rewind, follow.Clone, follow.CloneAlongside, follow.RewindAlongside, follow.AskToDiscard:
+		out, err = f.replaceData(ctx, v, term, view, plan)
 	default:
-		return f.execute(ctx, term, plan)
+		out, err = f.execute(ctx, term, plan)
 	}
-	c := f.copyCommand(v, term, plan, view.CloneRequested)
-	switch may, err := f.mayDiscard(ctx, v.records, view, &c); {
-	case !may:
-		return f.cfg.Timing.Observe, err
-	case plan.Action == follow.AskToDiscard:
-		return shortPause, f.askToDiscard(term)
-	}
-	f.keepWAL(ctx, v.records)
-	if f.postponeCopy != nil && c.replacesData() {
-		return f.cfg.Timing.Observe, f.postponeCopy(c)
-	}
-	return 0, f.copyData(ctx, c)
+	return out.withReason(plan.Why), err
 }
 
-// plan calls the decide function until its result is not a request for information. It adds the
-// answer to each request to the view.
-func (f *follower) plan(ctx context.Context, system string, view *follow.View, decide func(follow.View) follow.Plan) (follow.Plan, error) {
+// decide calls the decide function until its result is not a request for information. It returns that
+// plan, and the view with the answers to the requests.
+func (f *follower) decide(ctx context.Context, system string, view follow.View, decide func(follow.View) follow.Plan) (follow.Plan, follow.View, error) {
 	for {
-		plan := decide(*view)
-		f.why = plan.Why
+		plan := decide(view)
 		switch plan.Action {
 		case follow.CheckData:
 			_, err := f.cfg.Postgres.OnDisk(ctx)
-			view.DataChecked = true
-			view.Deleted = errors.Is(err, pg.ErrNoData)
+			view.Directory = &follow.Directory{Deleted: errors.Is(err, pg.ErrNoData)}
 		case follow.Isolate:
 			if err := f.isolate(ctx, plan.Isolation); err != nil && !f.dataUnusable(err) {
-				return plan, err
+				return plan, view, err
 			}
 			view.Isolated = &follow.Isolated{}
 			if view.HasPosition() && plan.Isolation != follow.StopServer {
@@ -362,78 +222,99 @@ func (f *follower) plan(ctx context.Context, system string, view *follow.View, d
 		case follow.Identify:
 			view.Remote, view.RemoteErr = f.identify(ctx, system, plan.To)
 		case follow.CheckStream:
-			view.Found = f.checkStream(ctx, plan.To.Upstream, view.Holds())
-			view.Checked = true
+			view.Diagnosis = &follow.Diagnosis{Obstacle: f.checkStream(ctx, plan.To.Upstream, view.Holds())}
 		case follow.CompareWAL:
-			view.Compared = &follow.Comparison{}
-			view.Compared.Differs, view.Compared.Err = f.compareWAL(ctx, *view, plan.To.Upstream)
-			if view.Compared.Err == nil && !view.Remote.Standby && view.Holds().LSN > view.Remote.Flushed {
-				view.Compared.HasLast, view.Compared.Err = f.hasRecord(ctx, plan.To.Upstream, view.Holds())
-			}
+			view.Compared = f.compare(ctx, view, plan.To.Upstream)
 		case follow.FindPrimary:
 			found, err := f.source.search(ctx, system)
 			view.Primary = &follow.Primary{Upstream: found.Upstream, Remote: found.Remote, Err: err}
 		default:
-			return plan, nil
+			return plan, view, nil
 		}
 	}
 }
 
+// compare compares the local WAL with that of an upstream.
+func (f *follower) compare(ctx context.Context, view follow.View, up pg.Upstream) *follow.Comparison {
+	differs, err := f.compareWAL(ctx, view, up)
+	compared := &follow.Comparison{Differs: differs, Err: err}
+	if err == nil && !view.Remote.Standby && view.Holds().LSN > view.Remote.Flushed {
+		compared.HasLast, compared.Err = f.hasRecord(ctx, up, view.Holds())
+	}
+	return compared
+}
+
+// replaceData executes a plan that would discard the local data, unless that data must be preserved.
+func (f *follower) replaceData(ctx context.Context, v observation, term followedTerm, view follow.View, plan follow.Plan) (outcome, error) {
+	c := f.copyCommand(v, term, plan, view.CloneRequested)
+	switch may, err := f.mayDiscard(ctx, v.records, view, &c); {
+	case !may:
+		return f.later().withReason(whyPreserved), err
+	case plan.Action == follow.AskToDiscard:
+		return soon(), f.askToDiscard(term)
+	}
+	f.keepWAL(ctx, v.records)
+	if f.postponeCopy != nil && c.replacesData() {
+		return f.later(), f.postponeCopy(c)
+	}
+	return outcome{}, f.copyData(ctx, c)
+}
+
 // execute performs a plan that consists of a single action.
-func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.Plan) (time.Duration, error) {
+func (f *follower) execute(ctx context.Context, term followedTerm, plan follow.Plan) (outcome, error) {
 	to := plan.To
 	switch plan.Action {
 	case follow.MarkConsistent:
-		return 0, f.markConsistent()
+		return outcome{}, f.markConsistent()
 	case follow.Refuse:
-		return f.cfg.Timing.Observe, fmt.Errorf("%w: %s", localstate.ErrPledged, plan.Why)
+		return f.later(), fmt.Errorf("%w: %s", localstate.ErrPledged, plan.Why)
 	case follow.NewIncarnation: // the data's incarnation and promised term are unknown
-		return 0, f.beginIncarnation(ctx, term, 0, errors.New(plan.Why))
+		return outcome{}, f.beginIncarnation(ctx, term, 0, errors.New(plan.Why))
 	case follow.Preserve:
-		return 0, f.preserve(ctx, plan.Why)
+		return outcome{why: whyPreserved}, f.preserve(ctx, plan.Why)
 	case follow.Hold:
 		f.holdData(ctx, cmp.Or(plan.Why, f.preservedReason()))
-		return f.cfg.Timing.Observe, f.memory.Update(func(s *LocalState) { s.Committed.Refuted = true })
+		return f.later().withReason(whyPreserved), f.memory.Update(func(s *LocalState) { s.Committed.Refuted = true })
 	case follow.Detach:
-		return 0, f.detach(ctx)
+		return outcome{}, f.detach(ctx)
 	case follow.ReuseData:
-		return 0, f.reuseData(ctx)
+		return outcome{}, f.reuseData(ctx)
 	case follow.RestoreOldData:
-		return 0, f.restoreOldData(ctx, plan.Why)
+		return outcome{}, f.restoreOldData(ctx, plan.Why)
 	case follow.DeleteOldData:
-		return 0, f.server.deleteOldData(ctx)
+		return outcome{}, f.server.deleteOldData(ctx)
 
 	case follow.Adopt:
-		return 0, f.continueFollowing(ctx, term, to)
+		return outcome{}, f.continueFollowing(ctx, term, to)
 	case follow.SetUpstream:
-		return 0, f.startFollowing(ctx, term, to)
+		return outcome{}, f.startFollowing(ctx, term, to)
 	case follow.Start:
-		return 0, f.startAndFollow(ctx, term, to)
+		return outcome{}, f.startAndFollow(ctx, term, to)
 	case follow.StayIsolated:
-		return 0, f.isolate(ctx, plan.Isolation)
+		return outcome{}, f.isolate(ctx, plan.Isolation)
 
 	case follow.ClearUpstream:
 		f.server.clearUpstream()
-		return 0, nil
+		return outcome{}, nil
 	case follow.StartAgain:
-		return 0, f.startAgain(ctx, to.Upstream)
+		return outcome{}, f.startAgain(ctx, to.Upstream)
 	case follow.Stop:
 		f.cfg.Logger.WarnContext(ctx, "stopping the server", "because", plan.Why)
-		return 0, f.server.stop(ctx, pg.StopImmediate)
+		return outcome{}, f.server.stop(ctx, pg.StopImmediate)
 	case follow.Restart:
-		return shortPause, f.restartForStream(ctx, to.Upstream, plan.Needed)
+		return f.restartForStream(ctx, to.Upstream, plan.Needed)
 	case follow.Blocked:
 		f.cfg.Logger.WarnContext(ctx, "replication cannot start although the primary is reachable", "primary", to.Upstream.Address(), "reason", f.replica.Stream.Trouble)
-		return shortPause, nil
+		return soon(), nil
 	case follow.DisableDelay:
-		return shortPause, f.disableReplayDelay(ctx, to.Upstream, plan.Why)
+		return soon(), f.disableReplayDelay(ctx, to.Upstream, plan.Why)
 	case follow.RestoreDelay:
-		return shortPause, f.restoreReplayDelay(ctx, to.Upstream)
+		return soon(), f.restoreReplayDelay(ctx, to.Upstream)
 
 	case follow.Backoff:
-		return shortPause, loggedError{errors.New(plan.Why)}
+		return soon(), loggedError{errors.New(plan.Why)}
 	default:
-		return shortPause, plan.Err
+		return soon(), plan.Err
 	}
 }
 
@@ -583,8 +464,8 @@ func sourceOf(term followedTerm, to follow.Target) string {
 }
 
 // keepFollowing decides and performs the routine work of a replica that is streaming or about to
-// stream.
-func (f *follower) keepFollowing(ctx context.Context, v observation, term followedTerm) (time.Duration, error) {
+// stream. The why argument is what the replica is waiting for, or "".
+func (f *follower) keepFollowing(ctx context.Context, v observation, term followedTerm, why string) (outcome, error) {
 	routine := follow.Maintain(follow.Following{
 		Replica: f.replicaState(v), Saved: f.memory.State().Published.Timeline, Sync: f.server.standbySync,
 		K: v.recorded().K, TakingOver: f.isSwitchoverTarget(v.records),
@@ -598,13 +479,13 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 		saveErr := f.savePosition(routine.Save)
 		doubtErr := f.doubts.Dispel(f.memory, v.server.Held(), term.Term, v.records.Status)
 		if err := errors.Join(saveErr, doubtErr); err != nil {
-			return 0, err
+			return outcome{}, err
 		}
 		f.publisher.takeMemberLock(ctx)
 		f.publisher.updateSyncLock(ctx, v.recorded(), v.records.SyncReplica)
 	}
 	if err := f.noteCommitted(ctx, v, term); err != nil {
-		return 0, err
+		return outcome{}, err
 	}
 	if routine.PresetSync {
 		f.presetSync(ctx)
@@ -616,7 +497,7 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 	var err error
 	switch {
 	case !v.server.Streams():
-		return f.cfg.Timing.Observe / 4, nil
+		return outcome{pause: f.cfg.Timing.Observe / 4, why: why}, nil
 	case f.isWitness(): // it has no clients
 	case routine.OpenAccess:
 		err = f.cfg.Effects.run("server/open-gate", func() error { return f.cfg.Postgres.OpenGate(ctx) })
@@ -624,8 +505,7 @@ func (f *follower) keepFollowing(ctx context.Context, v observation, term follow
 		err = f.cfg.Effects.run("server/close-gate", func() error { return f.cfg.Postgres.CloseGate(ctx) })
 	}
 	lacksMemberLock := routine.Eligible && f.publisher.memberLock == nil
-	f.idle = err == nil && f.why == "" && !lacksMemberLock
-	return f.cfg.Timing.Observe, err
+	return outcome{pause: f.cfg.Timing.Observe, why: why, idle: why == "" && !lacksMemberLock}, err
 }
 
 // savePosition saves a WAL position that the data is known to have reached, unless it is zero.
@@ -685,7 +565,7 @@ func (f *follower) targets(records Records, term followedTerm) []reach.Target {
 
 // serveReads is the reconcile step of a node that can neither follow nor vote. It keeps the
 // standby running.
-func (f *follower) serveReads(ctx context.Context, v observation) (time.Duration, error) {
+func (f *follower) serveReads(ctx context.Context, v observation) (outcome, error) {
 	plan := follow.ServeReads(follow.Unattached{
 		Replica: f.replicaState(v),
 		NoStore: v.storeErr != nil,
@@ -693,67 +573,15 @@ func (f *follower) serveReads(ctx context.Context, v observation) (time.Duration
 	})
 	switch plan.Action {
 	case follow.NewIncarnation:
-		return 0, f.beginIncarnation(ctx, noTerm(v.records), 0, errors.New(plan.Why))
+		return outcome{}, f.beginIncarnation(ctx, noTerm(v.records), 0, errors.New(plan.Why))
 	case follow.StartAgain:
-		return 0, f.startStandby(ctx, plan.To.Upstream)
+		return outcome{}, f.startStandby(ctx, plan.To.Upstream)
 	case follow.StartAlone:
 		f.server.clearUpstream()
-		return 0, f.startStandby(ctx, pg.Upstream{})
+		return outcome{}, f.startStandby(ctx, pg.Upstream{})
 	default:
-		return f.cfg.Timing.Observe, nil
+		return f.later(), nil
 	}
-}
-
-// maintenanceStep is the reconcile step of a non-leader in maintenance mode. It leaves the server
-// alone and continues to publish the node's state.
-func (f *follower) maintenanceStep(ctx context.Context, v observation, why string) (time.Duration, error) {
-	f.why = why
-	m := v.records.Maintenance
-	askedToConfirm := m.Mode.Value == record.MaintenanceLeaving && m.Master.Value == f.cfg.Name
-	if v.storeErr == nil && askedToConfirm && !f.mayConfirmForPrimary(v.data, v.recorded()) {
-		f.why += "; this node cannot confirm the end of maintenance mode because it has no data, and the primary with its name may be on another host. " +
-			"Make sure that this primary is not running, stop this agent, and run pghad maintenance disable --force"
-	}
-	primary := v.recorded().Primary.Node
-	hasOtherPrimary := primary != "" && primary != f.cfg.Name
-	if !v.storeIsCurrent() || !hasOtherPrimary {
-		return f.cfg.Timing.Observe, nil // the observer reports an unavailable store
-	}
-	// Having no leader or no upstream is not an error in maintenance mode.
-	term, noLeader := currentTerm(v.records)
-	var to follow.Target
-	if noLeader == nil {
-		to, _, _ = f.chooseUpstream(v.records, term, v.server.Streams())
-	}
-	to.Upstream.Name = f.streamName()
-	published, present := v.records.Member(primary)
-	state := follow.Maintenance{
-		PrimaryCrashed: !present || published.State == string(pg.ProcessCrashed),
-		Detached:       f.memory.State().Detached,
-	}
-	view := f.view(v, term, to)
-	why = f.why
-	plan, err := f.plan(ctx, term.system, &view, func(v follow.View) follow.Plan { return f.replica.Watch(v, state) })
-	f.why = why
-	if err == nil && plan.Action != follow.Keep {
-		_, err = f.execute(ctx, term, plan)
-	}
-	if err == nil && noLeader == nil {
-		err = f.noteCommitted(ctx, v, term)
-	}
-	if err != nil || noLeader != nil {
-		return f.cfg.Timing.Observe, err
-	}
-	if f.server.following.Term == term.ID {
-		f.keepWAL(ctx, v.records)
-	}
-	if f.replicaState(v).Eligible() {
-		f.publisher.takeMemberLock(ctx)
-		f.slots.update(ctx, v.records, v.server, f.server.following.Node)
-	} else {
-		f.publisher.releaseMemberLock(ctx)
-	}
-	return f.cfg.Timing.Observe, nil
 }
 
 // startStandby starts the server as a standby of up, or as an isolated standby if up is zero.
@@ -782,18 +610,18 @@ func (f *follower) startAgain(ctx context.Context, up pg.Upstream) error {
 // Replicas restart one at a time so that the others keep serving reads. The node holds the
 // `remaster` lock only while the server stops and starts, and waits for nothing else in that time.
 // If commits are waiting for this node, it restarts even without the lock.
-func (f *follower) restartForStream(ctx context.Context, up pg.Upstream, needed bool) error {
+func (f *follower) restartForStream(ctx context.Context, up pg.Upstream, needed bool) (outcome, error) {
 	lease, err := f.acquireRestartLock(ctx)
 	if lease != nil {
 		defer f.release(ctx, lease)
 	} else if !needed {
-		f.why = fmt.Sprintf("not streaming from %s; waiting for another node to finish its restart before restarting (%s)", up.Address(), err)
-		return nil
+		why := fmt.Sprintf("not streaming from %s; waiting for another node to finish its restart before restarting (%s)", up.Address(), err)
+		return soon().withReason(why), nil
 	}
 	f.replica.Stream.Restarted()
 	f.cfg.Logger.WarnContext(ctx, "replication cannot start although the primary is reachable; restarting the server",
 		"primary", up.Address(), "time", f.replica.Stream.Restarts)
-	return f.restartIsolated(ctx)
+	return soon(), f.restartIsolated(ctx)
 }
 
 // restartIsolated stops the server and starts it as an isolated standby. A clone that has not
@@ -866,94 +694,4 @@ func (f *follower) commitsWait(records Records) bool {
 		}
 	}
 	return others < recorded.K
-}
-
-// streamsInTerm reports whether a node's record shows that it is streaming in the given term, on
-// that term's timeline and with consistent data, and that it accepts connections.
-func streamsInTerm(published stored.Member, term followedTerm) bool {
-	promisedTerm := published.Pledge
-	if promisedTerm != term.ID || published.Timeline != term.Timeline {
-		return false
-	}
-	consistent := published.Floor == nil // a clone has reached its minimum recovery point
-	return published.State == stateStreaming && consistent && !published.NoSessions
-}
-
-// cascades reports whether the node is configured to stream from another standby. Such a node
-// leaves the quorum and therefore does not vote.
-func (s Settings) cascades() bool { return s.Tags.ReplicateFrom != "" }
-
-// barredFromLeading reports whether this node must not be chosen to take over the leadership. A
-// cascading node can still win an election while it is a recorded member, because the other nodes
-// may no longer be able to fetch the WAL that only it has.
-func (s Settings) barredFromLeading() bool { return s.NoFailover || s.cascades() }
-
-// chooseUpstream returns the node and server to stream from in a term. If the choice differs from
-// the configured source, the result named why gives the reason. If the returned server is the zero
-// value, the node must wait.
-func (f *follower) chooseUpstream(records Records, term followedTerm, streams bool) (to follow.Target, why string, err error) {
-	view := f.cascadeView(records, term, streams)
-	plan := cascade.Decide(view)
-	if source := &f.replica.Source; source.Usable != plan.Usable {
-		source.Usable = plan.Usable
-		source.Since = f.cfg.Clock.Now()
-	}
-	if f.cloneRequested(records) {
-		plan = cascade.Plan{Upstream: term.Primary}
-	}
-	to = follow.Target{Term: term.ID, Node: plan.Upstream}
-	if to.Node == "" {
-		return to, plan.Why, nil
-	}
-	to.Upstream, err = f.upstreamOf(records, to.Node)
-	if err != nil && view.Current == plan.Upstream && plan.Upstream != term.Primary {
-		// The upstream's agent is down, but its server may still be running.
-		to.Upstream = f.server.following.Upstream
-		err = nil
-		to.Upstream.Name = f.streamName()
-	}
-	return to, plan.Why, err
-}
-
-// cascadeView builds the input for cascade.Decide.
-func (f *follower) cascadeView(records Records, term followedTerm, streams bool) cascade.View {
-	now := f.cfg.Clock.Now()
-	wanted := f.settings.Tags.ReplicateFrom
-	source := &f.replica.Source
-	if source.Name != wanted || source.Term != term.ID {
-		*source = follow.Source{Name: wanted, Term: term.ID, Since: now}
-	}
-	if source.Refused != "" && now.Sub(source.At) >= f.cfg.Timing.RemovalDelay {
-		source.Refused = ""
-	}
-	view := cascade.View{
-		Self:       f.cfg.Name,
-		Source:     wanted,
-		Primary:    term.Primary,
-		Refused:    source.Refused,
-		Recorded:   f.isRecordedIn(records.Quorum.Value.Config),
-		Incomplete: belowMinRecoveryPoint(f.memory.State()) || f.memory.State().Creating,
-		Usable:     source.Usable,
-		Stood:      now.Sub(source.Since),
-		Delay:      f.cfg.Timing.RemovalDelay,
-	}
-	if f.server.following.Term == term.ID {
-		view.Current = f.server.following.Node
-		view.Dry = !streams
-	}
-	if wanted == "" {
-		return view
-	}
-	for _, h := range records.Members {
-		published := h.Value
-		peer := cascade.Peer{
-			Name: h.Name, Source: published.Tags.ReplicateFrom, Follows: published.Follows,
-			Streams: streamsInTerm(published, term) && !published.Witness,
-		}
-		if peer.Follows == "" && published.Upstream != "" {
-			peer.Follows = term.Primary // an older release, which can only follow the primary
-		}
-		view.Peers = append(view.Peers, peer)
-	}
-	return view
 }

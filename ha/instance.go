@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/role"
-	decide "github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/leasing"
 	"github.com/pghad/pghad/pg"
 )
@@ -94,9 +93,7 @@ type Instance struct {
 
 // instanceStep is one iteration of the caller's loop.
 type instanceStep struct {
-	plan   decide.Plan
-	seen   observation
-	urgent bool
+	step
 
 	due     role.Action  // the role whose method may be called; role.Wait once it has been
 	rebuild *copyCommand // what Rebuild may execute, or nil
@@ -250,20 +247,16 @@ func (i *Instance) Observe(ctx context.Context) (role.Action, error) {
 	i.skipAction(ctx)
 	n.awaitTurn("reconcile step")
 	i.readSettings()
-	v, plan := n.beginStep(ctx)
+	i.step = &instanceStep{step: n.beginStep(ctx), due: role.Wait}
+	plan := &i.step.plan
 	if plan.Action != role.Lead {
 		i.neglect = neglect{}
 	}
 	if plan.Action == role.Bootstrap {
 		plan.Why = "the cluster does not exist yet"
 	}
-	urgent, outdated := n.prepareAction(ctx, plan, v)
-	i.step = &instanceStep{plan: plan, seen: v, urgent: urgent, due: role.Wait}
-	if outdated {
-		return role.Wait, i.endAction(ctx, 0, nil)
-	}
-	if done, err := n.intervene(ctx, plan, v); done {
-		return role.Wait, i.endAction(ctx, 0, err)
+	if outdated, err := n.prepareAction(ctx, &i.step.step); outdated {
+		return role.Wait, i.endAction(ctx, outcome{}, err)
 	}
 	if !isCallersRole(plan.Action) {
 		return role.Wait, i.perform(ctx)
@@ -330,7 +323,7 @@ func (i *Instance) Rebuild(ctx context.Context) error {
 	}
 	command := *i.step.rebuild
 	i.step.rebuild = nil
-	return i.endAction(ctx, 0, i.node.follower.copyData(ctx, command))
+	return i.endAction(ctx, outcome{why: command.why}, i.node.follower.copyData(ctx, command))
 }
 
 func (i *Instance) postponeRebuild(command copyCommand) error {
@@ -460,15 +453,14 @@ func (i *Instance) beginAction(method string, required role.Action) error {
 
 // perform executes the plan of the current step, as a Node would.
 func (i *Instance) perform(ctx context.Context) error {
-	pause, err := i.node.perform(ctx, i.step.plan, i.step.seen, i.step.urgent)
-	return i.endAction(ctx, pause, err)
+	out, err := i.node.perform(ctx, i.step.step)
+	return i.endAction(ctx, out, err)
 }
 
 // endAction reports the outcome of an action, and returns its error.
-func (i *Instance) endAction(ctx context.Context, pause time.Duration, err error) error {
-	step := i.step
-	i.node.startFitnessCheck(i.background, step.seen)
-	step.pause, i.foreign = i.node.endStep(ctx, step.plan, step.seen, pause, err)
+func (i *Instance) endAction(ctx context.Context, out outcome, err error) error {
+	i.node.startFitnessCheck(i.background, i.step.seen)
+	i.step.pause, i.foreign = i.node.endStep(ctx, i.step.step, out, err)
 	return err
 }
 
@@ -485,5 +477,5 @@ func (i *Instance) skipAction(ctx context.Context) {
 		// A coordinator that does not run its Elector would keep the others from finishing the election.
 		err = i.node.follower.leaveElection(ctx)
 	}
-	_ = i.endAction(ctx, i.node.cfg.Timing.Observe, err) // Status reports the error.
+	_ = i.endAction(ctx, i.node.later(), err) // Status reports the error.
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
@@ -44,8 +43,8 @@ func (i *Instance) Lead(ctx context.Context, serve func(context.Context, Primary
 	i.serve = serve
 	defer func() { i.serve = nil }()
 	i.neglect.lead = omission{}
-	pause, err := i.node.perform(ctx, i.step.plan, i.step.seen, i.step.urgent)
-	return i.endAction(ctx, pause, cmp.Or(err, i.neglectedPiece()))
+	out, err := i.node.perform(ctx, i.step.step)
+	return i.endAction(ctx, out, cmp.Or(err, i.neglectedPiece()))
 }
 
 // StepDown ends this node's term, for example because a health check of your own has failed. Call
@@ -64,7 +63,7 @@ func (i *Instance) StepDown(ctx context.Context, reason string) error {
 		i.step.due = role.Lead
 		return fmt.Errorf("%w: the leader does not step down, because %s: %s", admin.ErrRefused, refusal, reason)
 	}
-	return i.endAction(ctx, 0, i.resign(ctx, reason))
+	return i.endAction(ctx, outcome{}, i.resign(ctx, reason))
 }
 
 // stepDownRefusal returns why a step-down would leave the cluster without a primary, or "".
@@ -90,7 +89,7 @@ func (i *Instance) resign(ctx context.Context, reason string) error {
 	}
 	// This node has the most WAL, so it would usually win again.
 	if v.storeErr == nil && clusterstate.CanElectWithoutPrimary(v.records) {
-		n.isolatedAt = n.cfg.Clock.Now()
+		n.leader.abstainingSince = n.cfg.Clock.Now()
 	}
 	return n.leader.stepDown(ctx, v.server, fmt.Errorf("%w: %s", ErrResigned, reason))
 }
@@ -117,7 +116,7 @@ func (i *Instance) connectTracker() {
 
 // runPieces implements leader.runPieces with the caller's function. It applies the results of the
 // pieces as a Node does, whatever the function has done with them.
-func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, pause time.Duration, err error) {
+func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, out outcome, err error) {
 	l := i.node.leader
 	term := l.activeTerm
 	i.tracker.cfg.Self = l.self() // A re-clone since the last term has changed the incarnation.
@@ -134,7 +133,7 @@ func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, pau
 	}
 	i.noteOmissions(switchoverDue, err)
 
-	pause = l.cfg.Timing.Observe
+	pause := l.cfg.Timing.Observe
 	// The tracker comes first, because the result of a switchover can end the term.
 	if step := i.tracker.last; step != nil {
 		busy, failure := l.afterTrackerStep(changing, *step)
@@ -144,10 +143,11 @@ func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, pau
 		}
 	}
 	if step := l.coordinator.last; step != nil && switchoverDue {
-		done, soon, failure := l.afterSwitchoverStep(ctx, *step)
-		return done, min(pause, soon), cmp.Or(err, failure)
+		done, out, failure := l.afterSwitchoverStep(ctx, *step)
+		out.pause = min(out.pause, pause)
+		return done, out, cmp.Or(err, failure)
 	}
-	return false, pause, err
+	return false, outcome{pause: pause}, err
 }
 
 // callServe calls the caller's function. The quorum may be changed until the context changing is done.

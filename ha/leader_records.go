@@ -21,20 +21,20 @@ import (
 // and then writes all records and acquires the leader lock in one transaction, which requires that
 // none of them exist. If another node was faster, newly initialized data is empty and is replaced
 // by a clone. Existing data is kept: it either belongs to a different cluster or rejoins its own.
-func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.OnDisk) (time.Duration, error) {
+func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.OnDisk) (outcome, error) {
 	if hasData && running {
-		return 0, l.server.stopWithin(ctx, l.cfg.Timing.TTL+l.cfg.Timing.ElectionTimeout)
+		return outcome{}, l.server.stopWithin(ctx, l.cfg.Timing.TTL+l.cfg.Timing.ElectionTimeout)
 	}
 	recorded := quorum.Config{Mode: l.cfg.Mode}
 	switch {
 	case l.cfg.Existing:
 		former, err := l.adoptData(ctx)
 		if err != nil {
-			return 0, err
+			return outcome{}, err
 		}
 		recorded.Inherited = former.String()
 	case !hasData:
-		return 0, l.initData(ctx)
+		return outcome{}, l.initData(ctx)
 	default:
 		recorded.AwaitReplica = !l.cfg.SingleNode
 	}
@@ -43,7 +43,7 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 	timeline := max(1, disk.Timeline)
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
-		return 0, err
+		return outcome{}, err
 	}
 	term := stored.Term{
 		ID:       1,
@@ -83,11 +83,10 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 		return err
 	})
 	if errors.Is(err, dcs.ErrConflict) || errors.Is(err, lock.ErrHeld) {
-		l.why = "another node created the cluster"
-		return 0, nil
+		return outcome{why: "another node created the cluster"}, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("could not create the cluster records: %w", err)
+		return outcome{}, fmt.Errorf("could not create the cluster records: %w", err)
 	}
 	err = l.memory.Update(func(s *LocalState) {
 		s.SystemID = disk.SystemID
@@ -96,11 +95,11 @@ func (l *leader) bootstrap(ctx context.Context, hasData, running bool, disk pg.O
 	})
 	if err != nil {
 		_ = lease.Release(ctx) // the cluster exists, so this node becomes the leader through an election
-		return 0, err
+		return outcome{}, err
 	}
 	l.cfg.Logger.InfoContext(ctx, "cluster created", "system", disk.SystemID)
 	l.beginTerm(ctx, &Office{Term: 1, Nonce: nonce, Lease: lease, Timeline: timeline, Recorded: recorded})
-	return 0, nil
+	return outcome{}, nil
 }
 
 // adoptData takes over an existing data directory, and returns the synchronous setting that its

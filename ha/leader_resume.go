@@ -54,6 +54,6 @@ func (l *leader) resumeAfterShutdown(ctx context.Context, records Records) error
 		return err
 	}
 	l.beginTerm(ctx, next)
-	l.activeTerm.plannedStop = true
+	l.activeTerm.stop = stopDone
 	return nil
 }

@@ -9,27 +9,24 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/dcs"
-	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/internal/lead"
 	"github.com/pghad/pghad/ha/internal/slots"
 	"github.com/pghad/pghad/ha/internal/writelease"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
-	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/defaults"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
-// serve is the rest of the reconcile step of a healthy primary. It builds the input for each of the
-// remaining decisions in turn: the switchover, the slots, the quorum, the published records and
-// fast failover.
-func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration, err error) {
-	pause = shortPause
+// serve is the rest of the reconcile step of a healthy primary. It takes each of the remaining
+// decisions in turn: the switchover, the slots, the quorum, the published records and fast failover.
+// If client access is closed, the closed argument is the reason.
+func (l *leader) serve(ctx context.Context, v observation, closed string) (out outcome, err error) {
+	term := l.activeTerm
 	l.access.Keep(ctx, v.server)
 	if v.server.GateOpen {
-		pause = l.cfg.Timing.Observe
 		l.publisher.releaseMemberLock(ctx) // left over from when it was a standby
 		unsaved := l.saveTerm()
 		undeleted := l.server.deleteLeftoverData(ctx)
@@ -37,56 +34,55 @@ func (l *leader) serve(ctx context.Context, v observation) (pause time.Duration,
 		// decisions, because commits and the standbys depend on those.
 		defer func() { err = errors.Join(err, undeleted) }()
 		if unsaved != nil {
-			return shortPause, unsaved
+			return soon(), unsaved
 		}
 	}
-	done, soon, err := l.runPieces(ctx, v)
+	done, out, err := l.runPieces(ctx, v)
 	if done || err != nil {
-		return soon, err
+		return out, err
 	}
-	pause = min(pause, soon)
 	if v.server.GateOpen { // until then, an election may still replace the WAL of an earlier term
-		l.slots.consumers.tracker.Store(l.activeTerm.tracker)
+		l.slots.consumers.tracker.Store(term.tracker)
 	}
-	status, open := l.status(v.records, v.server)
-	if open {
-		pause = min(pause, shortPause)
+	status, unanswered := l.status(v.records, v.server, cmp.Or(out.why, closed))
+	if unanswered || !v.server.GateOpen {
+		out.pause = min(out.pause, shortPause)
 	}
 	view := l.publisher.view(v)
-	if err := l.publisher.publishAsLeader(ctx, view, status, l.activeTerm.Timeline, l.commitAsLeader); err != nil {
-		return pause, err
+	if err := l.publisher.publishAsLeader(ctx, view, status, term.Timeline, l.commitAsLeader); err != nil {
+		return out, err
 	}
 	l.publisher.updatePatroniRecords(ctx, v.records, l.commitAsLeader)
-	l.idle = pause >= l.cfg.Timing.Observe && l.activeTerm.trackerIdle && v.server.DiskFull == ""
+	out.idle = out.pause >= l.cfg.Timing.Observe && term.trackerIdle && v.server.DiskFull == ""
 	switch {
 	case v.storeIsStale():
-	case l.activeTerm.writeLease.Waived() && !v.records.Quorum.Value.Deposable:
+	case term.writeLease.Waived() && !v.records.Quorum.Value.Deposable:
 		// The write of the waiver has failed, or a repair has replaced the record. Fast failover stays
 		// off until the waiver has been revoked and written again.
-		l.activeTerm.writeLease.RequestReclaim()
-	case l.idle && l.mayWaive(v.records, v.server):
-		return pause, l.waive(ctx, v.records.Quorum)
+		term.writeLease.RequestReclaim()
+	case out.idle && l.mayWaive(v.records, v.server):
+		return out, l.waive(ctx, v.records.Quorum)
 	}
-	return pause, nil
+	return out, nil
 }
 
 // stepPieces is the runPieces of a Node. It advances a switchover, and then the quorum.
-func (l *leader) stepPieces(ctx context.Context, v observation) (done bool, pause time.Duration, err error) {
-	done, pause, err = l.switchOver(ctx, l.switchoverSeen(v.records, v.server))
+func (l *leader) stepPieces(ctx context.Context, v observation) (done bool, out outcome, err error) {
+	done, out, err = l.switchOver(ctx, l.switchoverSeen(v.records, v.server))
 	if done || err != nil {
-		return done, pause, err
+		return done, out, err
 	}
 	if l.activeTerm.tracker == nil {
 		if l.activeTerm.tracker, err = l.newTracker(); err != nil {
-			return true, shortPause, err
+			return true, soon(), err
 		}
 	}
 	l.prepareTracker(ctx, v)
 	busy, err := l.track(ctx, l.quorumSeen(v.records))
 	if busy || err != nil {
-		pause = shortPause
+		out.pause = shortPause
 	}
-	return false, pause, err
+	return false, out, err
 }
 
 // prepareTracker precedes a step of the term's quorum tracker. It creates the slots that new members
@@ -104,11 +100,11 @@ func (l *leader) prepareTracker(ctx context.Context, v observation) {
 
 // status builds the leader's part of the `status` record; the publisher adds the rest. The second
 // result is true if a member's request to discard its data cannot be answered yet.
-func (l *leader) status(records Records, server pg.Status) (status stored.Status, open bool) {
+func (l *leader) status(records Records, server pg.Status, closed string) (status stored.Status, open bool) {
 	term := l.activeTerm
 	gate := "open"
 	if !server.GateOpen {
-		gate = "closed: " + l.why
+		gate = "closed: " + closed
 	}
 	status = stored.Status{
 		Term:          term.Term,
@@ -299,116 +295,6 @@ func nodesWithoutRecord(rec stored.Quorum, inForce pg.SyncSetting, primary Local
 		return nil
 	}
 	return missing
-}
-
-// switchoverPending reports whether this node is the leader and a switchover was requested.
-func (l *leader) switchoverPending(records Records) bool {
-	return l.activeTerm != nil && !l.coordinator.isIdle(records)
-}
-
-// switchOver runs one step of the coordinator if a switchover has been requested. It reports
-// whether the reconcile step is complete, and returns the pause before the next observation.
-func (l *leader) switchOver(ctx context.Context, seen SwitchoverSeen) (done bool, pause time.Duration, err error) {
-	if l.noSwitchoverDue(seen.Records) {
-		return false, l.cfg.Timing.Observe, nil
-	}
-	out, err := l.coordinator.Step(ctx, seen)
-	return l.afterSwitchoverStep(ctx, switchoverStep{out, err})
-}
-
-// noSwitchoverDue reports whether the coordinator has nothing to do. It also forgets a switchover that
-// has ended.
-func (l *leader) noSwitchoverDue(records Records) bool {
-	if records.Switchover.Value.ID != l.exitSwitchover || !records.SwitchoverState.Value.Open() {
-		l.exitSwitchover = ""
-	}
-	if !l.coordinator.isIdle(records) {
-		return false
-	}
-	l.activeTerm.leaving = false
-	l.activeTerm.checkpointing = false
-	return true
-}
-
-// afterSwitchoverStep applies the result of a coordinator's step to the term, and returns the results
-// of switchOver.
-func (l *leader) afterSwitchoverStep(ctx context.Context, step switchoverStep) (done bool, pause time.Duration, err error) {
-	out := step.outcome
-	l.activeTerm.leaving = out.Leaving
-	l.activeTerm.checkpointing = out.Plan.Action == switchover.Checkpoint
-	if step.err != nil {
-		return true, shortPause, step.err
-	}
-	if out.HandedOver {
-		l.handedOver(ctx)
-		return true, 0, nil
-	}
-	switch out.Plan.Action {
-	case switchover.Wait:
-		l.why = "switchover: " + out.Plan.Why
-	case switchover.Checkpoint:
-		l.why = "switchover: waiting for a checkpoint"
-	default:
-	}
-	if out.Again {
-		return true, 0, nil
-	}
-	return false, shortPause, nil
-}
-
-// handedOver ends the term after a switchover has stopped the server and deleted the leader lock.
-func (l *leader) handedOver(ctx context.Context) {
-	l.server.writable = false
-	l.endTerm(ctx, true, ErrHandedOver)
-}
-
-// resolveSwitchover determines the outcome of a switchover after this node has saved the next term
-// as its promised term.
-func (l *leader) resolveSwitchover(ctx context.Context, seen SwitchoverSeen) error {
-	out, err := l.coordinator.Resolve(ctx, seen)
-	switch {
-	case err != nil:
-		return err
-	case out.HandedOver:
-		l.handedOver(ctx)
-	case out.Office != nil:
-		l.renewTerm(out.Office)
-	}
-	return nil
-}
-
-// requestSwitchover requests a switchover to a member that has free disk space.
-func (l *leader) requestSwitchover(ctx context.Context, to string) error {
-	operator, err := l.operator()
-	if err != nil {
-		return err
-	}
-	ctx, cancel := l.request(ctx, "requesting a switchover")
-	defer cancel()
-	_, err = operator.ScheduleSwitchover(ctx, admin.SwitchoverRequest{
-		From:         l.cfg.Name,
-		To:           to,
-		By:           "full disk on " + l.cfg.Name,
-		AbandonSlots: true,
-	})
-	if err != nil && !errors.Is(err, admin.ErrRefused) {
-		return fmt.Errorf("could not request a switchover: %w", err)
-	}
-	return nil
-}
-
-func (l *leader) switchoverSeen(records Records, server pg.Status) SwitchoverSeen {
-	seen := SwitchoverSeen{
-		Office: l.activeTerm.Office, Records: records, Server: server, Maintenance: l.memory.State().Maintenance,
-		DrainTimeout: l.settings.DrainTimeout,
-		Upstream:     func(host string) (up pg.Upstream, err error) { return l.upstreamOf(records, host) },
-	}
-	if _, known := l.activeTerm.writeLease.Settled(); !known {
-		seen.Busy = "a quorum change has an unknown outcome"
-	} else if !server.GateOpen {
-		seen.Busy = "the primary is not accepting connections yet"
-	}
-	return seen
 }
 
 // mayWaive reports whether the cluster is healthy enough to enable fast failover.

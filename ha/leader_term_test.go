@@ -61,14 +61,12 @@ func (s *guardedServer) takeDeadlines() []time.Duration {
 func runKeepDeadline(t *testing.T, server PostgresController) testLease {
 	t.Helper()
 	w := newTestLease(t, 1)
-	l := &leader{env: &env{cfg: NodeConfig{Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)}}}
-	o := &activeTerm{writeLease: w.Lease}
-	o.ctx, o.cancel = context.WithCancelCause(t.Context())
-	o.background.Go(func() { l.keepDeadline(o) })
+	g := &guardDeadline{env: &env{cfg: NodeConfig{Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler)}}}
+	var background sync.WaitGroup
+	background.Go(func() { g.keepDeadline(context.WithoutCancel(t.Context()), w.Lease) })
 	t.Cleanup(func() {
 		w.Leave(errors.New("the test is over"))
-		o.cancel(nil)
-		o.background.Wait()
+		background.Wait()
 	})
 	return w
 }
@@ -79,12 +77,12 @@ func TestUnguardedPrimaryCausesWarning(t *testing.T) {
 	t.Parallel()
 	server := &guardedServer{fails: fmt.Errorf("%w: %w", pg.ErrUnguarded, errors.ErrUnsupported)}
 	w := newTestLease(t, 1)
-	l := &leader{env: &env{cfg: NodeConfig{Name: "a", Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New()}}, activeTerm: &activeTerm{writeLease: w.Lease}}
-	require.NoError(t, l.setDeadline(t.Context(), l.activeTerm))
-	require.Equal(t, []string{"PostgreSQL was started manually and is running without its guard, so it would keep running if pghad were killed; run pghad restart a to start it with a guard"}, l.warnings())
+	g := &guardDeadline{env: &env{cfg: NodeConfig{Name: "a", Postgres: server, Timing: Timing{}.Defaults(), Clock: clock.New()}}}
+	require.NoError(t, g.setDeadline(t.Context(), w.Lease))
+	require.Equal(t, []string{"PostgreSQL was started manually and is running without its guard, so it would keep running if pghad were killed; run pghad restart a to start it with a guard"}, g.warnings())
 	server.fails = nil
-	require.NoError(t, l.setDeadline(t.Context(), l.activeTerm))
-	require.Empty(t, l.warnings())
+	require.NoError(t, g.setDeadline(t.Context(), w.Lease))
+	require.Empty(t, g.warnings())
 }
 
 func TestMissingGuardIsLoggedOnce(t *testing.T) {
@@ -98,9 +96,10 @@ func TestMissingGuardIsLoggedOnce(t *testing.T) {
 	} {
 		var log strings.Builder
 		cfg := NodeConfig{Postgres: tt.server, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.NewTextHandler(&log, nil))}
-		l, term := &leader{env: &env{cfg: cfg}}, &activeTerm{writeLease: newTestLease(t, 1).Lease}
+		g := &guardDeadline{env: &env{cfg: cfg}}
+		lease := newTestLease(t, 1).Lease
 		for range 2 {
-			require.NoError(t, l.setDeadline(t.Context(), term))
+			require.NoError(t, g.setDeadline(t.Context(), lease))
 		}
 		require.Equal(t, tt.warnings, strings.Count(log.String(), "level=WARN"))
 	}

@@ -98,13 +98,14 @@ func TestExitWhileServerIsStarting(t *testing.T) {
 		w := newTestLease(t, 1)
 		o := &activeTerm{writeLease: w.Lease}
 		o.ctx, o.cancel = context.WithCancelCause(t.Context())
-		l := &leader{server: &server{}, activeTerm: o, env: &env{cfg: NodeConfig{
+		e := &env{cfg: NodeConfig{
 			Postgres: stuck, Timing: Timing{}.Defaults(), Clock: clock.New(), Logger: slog.New(slog.DiscardHandler),
-		}}}
+		}}
+		l := &leader{env: e, server: &server{}, guard: &guardDeadline{env: e}, activeTerm: o}
 		ctx, end := context.WithCancel(t.Context())
 		time.AfterFunc(l.cfg.Timing.Observe/2, end)
 		began := time.Now()
-		_ = l.startPrimary(ctx, pg.SyncSetting{})
+		_ = l.startPrimary(ctx, observation{}, pg.SyncSetting{})
 		require.Equal(t, l.cfg.Timing.Observe/2, time.Since(began))
 		w.Leave(errors.New("the test is over"))
 		o.cancel(nil)

@@ -65,7 +65,7 @@ func (n *Node) backgroundStep(v observation) string {
 		return stepStartup
 	case v.server.Process == pg.ProcessStopping:
 		return stepShutdown
-	case n.checkpoints.Load() > 0, n.leader.active() && n.leader.activeTerm.checkpointing:
+	case n.checkpoints.Load() > 0, n.leader.active() && n.leader.activeTerm.stop == stopCheckpoint:
 		return stepCheckpoint
 	}
 	return ""

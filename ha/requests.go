@@ -110,7 +110,8 @@ func (n *Node) nextRequest(ctx context.Context) *operatorRequest {
 
 // executeRequest performs the next step of the pending operator request, as decided by package
 // requests. It reports whether the server was affected, in which case the node must observe again.
-func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view requests.View) (touched bool, err error) {
+// Otherwise it returns what the request is waiting for, if anything.
+func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view requests.View) (touched bool, waitsFor string, err error) {
 	for {
 		next := req.Step(view)
 		switch next.Action {
@@ -126,15 +127,15 @@ func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view re
 			}
 			if !n.requests.begin(req) { // the request was canceled
 				n.drop(ctx, &req.lease)
-				return false, nil
+				return false, "", nil
 			}
 			view.Draining = !req.drain.Step(ctx, n.drainConfig())
 			continue
 		case requests.Stop:
-			return true, n.stopForRestart(ctx, view.Server.Role)
+			return true, "", n.stopForRestart(ctx, view.Server.Role)
 		case requests.Copy:
 			if n.requests.begin(req) {
-				return n.startReclone(ctx, req), nil
+				return n.startReclone(ctx, req), "", nil
 			}
 		case requests.Refuse:
 			n.endRequest(ctx, req, fmt.Errorf("%w: %s", admin.ErrRefused, next.Why))
@@ -145,9 +146,9 @@ func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view re
 		case requests.Done:
 			n.endRequest(ctx, req, nil)
 		default:
-			n.requestWhy = next.Why
+			return false, next.Why, nil
 		}
-		return false, nil
+		return false, "", nil
 	}
 }
 

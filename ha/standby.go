@@ -46,7 +46,7 @@ type standbyCluster struct {
 
 // follow is the reconcile step of a node in a standby cluster. It executes the plan of package
 // standby, and decides again after each request for information.
-func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Duration, error) {
+func (s *standbyCluster) follow(ctx context.Context, v observation) (outcome, error) {
 	if s.lease != nil && s.lease.Check() != nil {
 		s.resign(ctx)
 	}
@@ -54,7 +54,7 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 	view := s.view(v.records, v.server)
 	// streamFrom works toward streaming from another node's server or, if the upstream has no node
 	// name, from a server of the source cluster. If the upstream is zero, why or unknown explains that.
-	streamFrom := func(to follow.Target, why string, unknown error) (time.Duration, error) {
+	streamFrom := func(to follow.Target, why string, unknown error) (outcome, error) {
 		view := s.follower.view(v, term, to)
 		view.Why = why
 		view.Unknown = unknown
@@ -80,16 +80,15 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 		case standby.Resign:
 			s.cfg.Logger.InfoContext(ctx, "resigning as the standby leader", "because", plan.Why)
 			s.resign(ctx)
-			return 0, nil
+			return outcome{}, nil
 		case standby.Isolate:
-			s.why = plan.Why
-			return shortPause, s.follower.isolate(ctx, s.follower.replicaState(v).Isolation())
+			return soon().withReason(plan.Why), s.follower.isolate(ctx, s.follower.replicaState(v).Isolation())
 		case standby.HandOver:
-			return shortPause, s.handOver(ctx, v.records)
+			return soon(), s.handOver(ctx, v.records)
 		case standby.Finish:
-			return 0, s.endSwitchover(ctx, v.records, record.SwitchoverDone, "")
+			return outcome{}, s.endSwitchover(ctx, v.records, record.SwitchoverDone, "")
 		case standby.Fail:
-			return 0, s.endSwitchover(ctx, v.records, record.SwitchoverFailed, plan.Why)
+			return outcome{}, s.endSwitchover(ctx, v.records, record.SwitchoverFailed, plan.Why)
 
 		case standby.Lead:
 			up := s.source.choose(ctx, term.system, v.server)
@@ -98,11 +97,11 @@ func (s *standbyCluster) follow(ctx context.Context, v observation) (time.Durati
 				plan.Why = s.source.trouble
 				least = s.cfg.Timing.Observe
 			}
-			pause, err := streamFrom(follow.Target{Upstream: up}, plan.Why, nil)
-			pause = max(pause, least)
+			out, err := streamFrom(follow.Target{Upstream: up}, plan.Why, nil)
+			out.pause = max(out.pause, least)
 			// The status is published after a failure too, because it reports why streaming fails.
 			publishErr := s.publish(ctx, s.publisher.view(v))
-			return pause, errors.Join(err, publishErr)
+			return out, errors.Join(err, publishErr)
 		case standby.Follow:
 			up, err := s.upstreamOf(v.records, view.Holder)
 			return streamFrom(follow.Target{Node: view.Holder, Upstream: up}, "", err)
@@ -258,17 +257,17 @@ func downstream(leader string, now Records, senders []pg.Walsender) []string {
 
 // bootstrap creates a standby cluster by recording the source's system identifier and the standby
 // state. The node then clones the data like any other node of the cluster.
-func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
+func (s *standbyCluster) bootstrap(ctx context.Context) (outcome, error) {
 	if len(s.settings.Source) == 0 {
-		return s.cfg.Timing.Observe, errors.New("could not create a standby cluster: no source server is configured")
+		return s.later(), errors.New("could not create a standby cluster: no source server is configured")
 	}
 	source, err := s.source.search(ctx, "")
 	if err != nil {
-		return s.cfg.Timing.Observe, err
+		return s.later(), err
 	}
 	nonce, err := defaults.Nonce(s.cfg.Rand)
 	if err != nil {
-		return 0, err
+		return outcome{}, err
 	}
 	keys := s.keys
 	none := stored.Quorum{Mode: s.cfg.Mode}
@@ -287,14 +286,13 @@ func (s *standbyCluster) bootstrap(ctx context.Context) (time.Duration, error) {
 		return err
 	})
 	if errors.Is(err, dcs.ErrConflict) {
-		s.why = "another node created the cluster"
-		return 0, nil
+		return outcome{why: "another node created the cluster"}, nil
 	}
 	if err != nil {
-		return 0, fmt.Errorf("could not create the cluster records: %w", err)
+		return outcome{}, fmt.Errorf("could not create the cluster records: %w", err)
 	}
 	s.cfg.Logger.InfoContext(ctx, "standby cluster created", "system", source.Remote.SystemID, "follows", source.Upstream.Address())
-	return 0, nil
+	return outcome{}, nil
 }
 
 // errDemoted is the cause of a term's end when the cluster becomes a standby cluster.
@@ -317,7 +315,7 @@ func (l *leader) demotionView(records Records, server pg.Status) standby.Demotin
 
 // demote executes the plans of package standby that turn the cluster into a standby cluster. It
 // returns false if the node should continue with its regular work as the leader.
-func (l *leader) demote(ctx context.Context, view standby.Demoting, records Records, drain func(context.Context)) (done bool, pause time.Duration, err error) {
+func (l *leader) demote(ctx context.Context, view standby.Demoting, records Records, drain func(context.Context)) (done bool, out outcome, err error) {
 	for {
 		plan := l.demotion.Demote(view)
 		switch plan.Action {
@@ -332,20 +330,20 @@ func (l *leader) demote(ctx context.Context, view standby.Demoting, records Reco
 		case standby.Stop:
 			drain(ctx)
 			l.cfg.Logger.WarnContext(ctx, "stopping PostgreSQL", "because", errDemoted)
-			return true, 0, l.server.stopWithin(ctx, l.cfg.Timing.ElectionTimeout)
+			return true, outcome{}, l.server.stopWithin(ctx, l.cfg.Timing.ElectionTimeout)
 		case standby.Refuse:
-			return true, 0, l.refuseDemotion(ctx, records.Demotion, plan.Why)
+			return true, outcome{}, l.refuseDemotion(ctx, records.Demotion, plan.Why)
 		case standby.Demote:
 			if err := l.recordDemotion(ctx, records, l.demotion.Shipped()); err != nil {
-				return true, shortPause, err
+				return true, soon(), err
 			}
 			l.endTerm(ctx, true, errDemoted)
-			return true, 0, nil
+			return true, outcome{}, nil
 		default:
-			return false, 0, nil
+			return false, outcome{}, nil
 		}
 		if ctx.Err() != nil {
-			return true, 0, context.Cause(ctx)
+			return true, outcome{}, context.Cause(ctx)
 		}
 	}
 }

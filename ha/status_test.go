@@ -25,7 +25,8 @@ func statusNode(log slog.Handler) *Node {
 		cfg: NodeConfig{Name: "a", Clock: clock.New(), Wall: time.Now, Logger: slog.New(log)}, memory: &Memory{}, watchdog: newWatchdog(clock.New(), Timing{}.Defaults()),
 	}
 	return &Node{
-		env: e, observer: &observer{env: e}, server: &server{env: e}, leader: &leader{env: e}, publisher: &publisher{env: e}, follower: &follower{env: e},
+		env: e, observer: &observer{env: e}, server: &server{env: e}, leader: &leader{env: e, guard: &guardDeadline{env: e}},
+		publisher: &publisher{env: e}, follower: &follower{env: e},
 		access: &reach.Access{}, peers: &reach.Peers{}, duplicate: &duplicateDetector{env: e}, consumers: &consumerManager{env: e},
 	}
 }

@@ -31,7 +31,7 @@ func (s *State) decideWithStream(v View, view *rejoin.View) rejoin.Plan {
 	mayUseArchive := v.HasArchive && mayFollow && positionIsKnown
 
 	view.NoStream = s.NoStream(v)
-	needsRemovedWAL := view.NoStream != "" && errors.Is(v.Found, pg.ErrWALRemoved)
+	needsRemovedWAL := view.NoStream != "" && errors.Is(v.obstacle(), pg.ErrWALRemoved)
 	if !needsRemovedWAL || !mayUseArchive {
 		return rejoin.Decide(*view)
 	}

@@ -97,7 +97,7 @@ func (s *State) compare(v View) Plan {
 // shouldCheckStream reports whether earlier failures to stream must be diagnosed before the node
 // decides how to rejoin.
 func (s *State) shouldCheckStream(v View) bool {
-	if v.Checked || s.Unusable != "" {
+	if v.Diagnosis != nil || s.Unusable != "" {
 		return false
 	}
 	return v.Holds().LSN > 0 && s.Stream.Suspect()

@@ -118,25 +118,31 @@ type View struct {
 	Answers
 }
 
-// Answers holds the results that plans have requested in this step. They are zero until then.
+// Answers holds the results that plans have requested in this step. Each is nil until then.
 type Answers struct {
-	// The result of CheckData.
-	DataChecked bool
-	Deleted     bool // the data directory of the running server is gone
+	Directory *Directory  // from CheckData
+	Isolated  *Isolated   // from Isolate
+	Remote    *pg.Remote  // from Identify, if it succeeded
+	RemoteErr error       // from Identify: why the upstream could not be queried or cannot be followed
+	Diagnosis *Diagnosis  // from CheckStream
+	Compared  *Comparison // from CompareWAL
+	Primary   *Primary    // from FindPrimary
+}
 
-	Isolated *Isolated // the result of Isolate
+// Directory describes the data directory of a running server.
+type Directory struct{ Deleted bool }
 
-	// The result of Identify.
-	Remote    *pg.Remote
-	RemoteErr error // why the upstream could not be queried or cannot be followed
+// Diagnosis is the result of CheckStream.
+type Diagnosis struct {
+	Obstacle error // what prevents streaming, or nil if no cause was found
+}
 
-	Primary *Primary // the result of FindPrimary
-
-	Compared *Comparison // the result of CompareWAL
-
-	// The result of CheckStream.
-	Checked bool
-	Found   error // what prevents streaming, or nil if no cause was found
+// obstacle returns what is known to prevent streaming, or nil.
+func (a Answers) obstacle() error {
+	if a.Diagnosis == nil {
+		return nil
+	}
+	return a.Diagnosis.Obstacle
 }
 
 // Isolated describes a server that no longer receives WAL.

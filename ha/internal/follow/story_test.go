@@ -195,7 +195,7 @@ func (s *story) step() string {
 		output += plan.String() + "\n"
 		switch plan.Action {
 		case follow.CheckData:
-			v.DataChecked, v.Deleted = true, v.Data == role.DataNone
+			v.Directory = &follow.Directory{Deleted: v.Data == role.DataNone}
 		case follow.Isolate:
 			v.Isolated, s.view.Current = &s.own, follow.Target{}
 		case follow.Identify:
@@ -205,7 +205,7 @@ func (s *story) step() string {
 		case follow.FindPrimary:
 			v.Primary = s.other
 		case follow.CheckStream:
-			v.Checked, v.Found = true, s.found
+			v.Diagnosis = &follow.Diagnosis{Obstacle: s.found}
 		case follow.Restart:
 			s.state.Stream.Restarted()
 			s.view.Current = follow.Target{}

@@ -55,9 +55,9 @@ func (s *State) keep(v View) Plan {
 	case v.Server.Ended():
 		return Plan{Action: StartAgain}
 
-	case !v.Server.IsStandby() && !v.DataChecked:
+	case !v.Server.IsStandby() && v.Directory == nil:
 		return Plan{Action: CheckData}
-	case !v.Server.IsStandby() && v.Deleted: // PostgreSQL would keep acknowledging commits for up to a minute
+	case !v.Server.IsStandby() && v.Directory.Deleted: // PostgreSQL would keep acknowledging commits for up to a minute
 		return Plan{Action: Stop, Why: "the data directory of the running server was deleted"}
 	// The server was restarted because it could not stream, and has not become consistent since. It
 	// is safe to restart again, because such a copy does not count toward the quorum.
@@ -132,14 +132,14 @@ func (s *State) restart(v View) Plan {
 		return plan
 	}
 	switch {
-	case !v.Checked && v.Holds().LSN > 0:
+	case v.Diagnosis == nil && v.Holds().LSN > 0:
 		return Plan{Action: CheckStream}
-	case IsDataError(v.Found) && !stream.mustCompare: // if already compared, a partial record misled the check
+	case IsDataError(v.obstacle()) && !stream.mustCompare: // if already compared, a partial record misled the check
 		stream.mustCompare = true
 		return Plan{Action: ClearUpstream}
-	case v.Found != nil && !IsDataError(v.Found):
+	case v.obstacle() != nil && !IsDataError(v.obstacle()):
 		stream.resetTimer()
-		stream.Trouble = v.Found.Error()
+		stream.Trouble = v.obstacle().Error()
 		return Plan{Action: Blocked, Why: "waiting to stream from " + v.Upstream.Address() + ": " + stream.Trouble}
 	default:
 		stream.Trouble = ""
@@ -189,8 +189,8 @@ func (s *State) NoStream(v View) string {
 		Checked:    v.Checkable,
 		Incomplete: v.isUnqueryableCopy(),
 	}
-	if IsDataError(v.Found) {
-		view.Found = v.Found.Error()
+	if IsDataError(v.obstacle()) {
+		view.Found = v.obstacle().Error()
 	}
 	return rejoin.NoStream(view)
 }

@@ -31,11 +31,11 @@ func TestFullDiskPreventsSwitchover(t *testing.T) {
 	} {
 		n := serving()
 		v := n.view
-		v.Tried, v.Server.DiskFull, v.SuccessorWithSpace, v.OthersCanElect = true, "full", "b", true
-		require.Equal(t, lead.Serve, n.state.Step(v).Action, name)
+		v.Server.DiskFull, v.SuccessorWithSpace, v.OthersCanElect = "full", "b", true
+		require.Equal(t, lead.Serve, n.state.Step(v, checked).Action, name)
 		v.Now = v.Now.Add(tc.after)
 		tc.fault(&v)
-		plan := n.state.Step(v)
+		plan := n.state.Step(v, checked)
 		require.Equal(t, tc.resigns, plan.Action == lead.Resign, name)
 		require.Equal(t, tc.resigns, plan.Abstain, name)
 	}

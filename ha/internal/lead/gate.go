@@ -28,7 +28,7 @@ func (b *barrier) note(v View) {
 
 // admit decides whether a healthy primary may open client access. The why argument is the reason to
 // report if it may.
-func (s *State) admit(v View, why string) Plan {
+func (s *State) admit(v View, done Done, why string) Plan {
 	switch closed := s.closed(v); {
 	case closed == "":
 		s.Admitted = true
@@ -37,7 +37,7 @@ func (s *State) admit(v View, why string) Plan {
 	// returning nodes learn whether they may discard their data. A missing first replica can only be
 	// added in that way.
 	case v.StoreErr == "" && (v.lacksReplica() || v.Now.Sub(s.barrier.since) >= v.Timing.Observe):
-		return s.tryWrite(v, Plan{Action: Serve, Why: closed})
+		return s.tryWrite(v, done, Plan{Action: Serve, Why: closed})
 	default:
 		return Plan{Action: Await, Why: closed}
 	}

@@ -28,51 +28,44 @@ func TestScripts(t *testing.T) {
 type node struct {
 	state    lead.State
 	view     lead.View
-	failures lead.Answers // the failures to return for requested checks
-	output   []string     // the plans of the last step
+	failures lead.Done // the errors of preparatory actions
+	output   []string  // the plans of the last step
 }
 
 // step runs one step, including any preparatory actions, and returns all plans.
 func (n *node) step() []string {
 	n.output = nil
-	for v := n.view; ; {
-		plan := n.state.Step(v)
+	done := lead.Done{}
+	for {
+		plan := n.state.Step(n.view, done)
 		n.output = append(n.output, plan.String())
 		switch plan.Action {
-		case lead.ReleaseLease:
-			v.Vanished, v.Lease = false, false
-		case lead.RewriteQuorum:
-			v.Settled = true
-		case lead.Prepare:
-			v.Prepared, v.Unprepared = true, n.failures.Unprepared
-		case lead.RepairSetting:
-			v.Repaired = true
-		case lead.TryWrite:
-			v.Tried, v.CannotWrite = true, n.failures.CannotWrite
-		case lead.Promote:
-			if v.NotPromoted = n.failures.NotPromoted; v.NotPromoted == nil {
-				return n.output
-			}
-		case lead.RequestSwitchover:
+		case lead.RewriteQuorum, lead.Prepare, lead.RepairSetting, lead.TryWrite, lead.RequestSwitchover:
+			done[plan.Action] = n.failures[plan.Action]
 		default:
 			return n.output
 		}
 	}
 }
 
+// checked is a step in which the self-check has passed.
+var checked = lead.Done{lead.TryWrite: nil}
+
 // serving returns node a as the healthy primary of term 7 on timeline 4.
 func serving() *node {
-	return &node{state: lead.State{Promoted: true}, view: lead.View{
+	self := quorum.Member{Node: "a", Incarnation: "1"}
+	return &node{state: lead.State{Promoted: true}, failures: lead.Done{}, view: lead.View{
 		Now: time.Unix(1000, 0), Timing: timing.Timing{}.Defaults(),
-		Term: 7, Lease: true, Lasts: 8 * time.Second, Holder: "a", Own: true, Same: true, Election: 7, Won: true, Primary: "a.1", Recorded: true,
-		Settled: true, Saved: true, Reserved: 4,
+		Self: self, Term: 7, HoldsLock: true, Lasts: 8 * time.Second, Settled: true, Saved: true, Reserved: 4,
+		Records:  lead.Records{LockHasToken: true, Election: 7, Won: true, Begun: true},
+		Takeover: lead.Takeover{Switched: true},
+		Disk:     pg.OnDisk{Clean: true},
 		Server: pg.Status{
 			Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true, Timeline: 4, Flushed: 0x148,
 			Sync:    pg.SyncSetting{Method: pg.SyncAny, K: 1, Names: []string{"b.1"}},
 			Senders: []pg.Walsender{{Name: "b.1", State: "streaming", Flush: 0x148, Sync: "quorum"}},
 		},
-		Begun: true, Switched: true,
-		Quorum: quorum.Config{Mode: quorum.ModeQuorum, K: 1, Primary: quorum.Member{Node: "a", Incarnation: "1"}, Members: []quorum.Member{{Node: "b", Incarnation: "1"}}},
+		Quorum: quorum.Config{Mode: quorum.ModeQuorum, K: 1, Primary: self, Members: []quorum.Member{{Node: "b", Incarnation: "1"}}},
 	}}
 }
 
@@ -91,15 +84,18 @@ func leader(t *testing.T, body string) *node {
 		case "maintenance":
 			v.Maintenance = value == "on"
 		case "lease ended, the server may serve for":
-			v.Lease = false
+			v.HoldsLock = false
 			v.Lasts, err = time.ParseDuration(value)
 		case "leader": // another node, "none", or "a" with another token
-			v.Same, v.Own, v.Holder = false, value == "a", strings.TrimPrefix(value, "none")
+			v.LockHasToken = false
+			if value != "a" && value != "none" {
+				v.Rival = value
+			}
 		case "election":
 			v.Won = false
 			_, err = fmt.Sscan(value, &v.Election)
 		case "recorded primary":
-			v.Primary, v.Recorded = value, false
+			v.Quorum.Primary, err = quorum.ParseMember(value)
 		case "switchover":
 			v.PromisedNext = value == "pledged"
 		case "record":
@@ -119,7 +115,7 @@ func leader(t *testing.T, body string) *node {
 				require.Equal(t, "closed primary", value)
 			}
 		case "ended as": // as a standby
-			v.WasStandby, n.state.Promoted = true, false
+			v.Disk.Standby, n.state.Promoted = true, false
 		case "b holds":
 			v.Server.Senders[0].Flush, err = pg.ParseLSN(value)
 		case "b has had time to come":

@@ -37,13 +37,12 @@ func TestBlockedLeaderResigns(t *testing.T) {
 			t.Parallel()
 			n := serving()
 			v := &n.view
-			v.Tried = true
-			require.Equal(t, lead.Serve, n.state.Step(*v).Action)
+			require.Equal(t, lead.Serve, n.state.Step(*v, checked).Action)
 			for _, fault := range tc.faults {
 				fault(v)
 			}
 			seconds := 0
-			for ; seconds < never && n.state.Step(*v).Action != lead.Resign; seconds++ {
+			for ; seconds < never && n.state.Step(*v, checked).Action != lead.Resign; seconds++ {
 				v.Now = v.Now.Add(time.Second)
 			}
 			require.Equal(t, tc.seconds, seconds)

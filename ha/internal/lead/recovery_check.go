@@ -73,7 +73,7 @@ func (s *State) startPrimary(v View, why string) Plan {
 	// Crash recovery stops at the first invalid record. If WAL is damaged, a restart in place would
 	// drop the commits after that record, and the standbys would then overwrite their copies with
 	// the primary's new WAL.
-	if v.Unverified && v.Quorum.K > 0 {
+	if !v.Disk.Clean && v.Quorum.K > 0 {
 		if v.Check == nil {
 			return Plan{Action: CheckRecovery, Why: why, Members: v.Quorum.Members}
 		}

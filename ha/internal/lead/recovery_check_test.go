@@ -43,11 +43,11 @@ func TestRecoveryCheck(t *testing.T) {
 			for _, storeErr := range []string{"", "timeout"} {
 				n := serving()
 				n.view.Server = pg.Status{Process: pg.ProcessCrashed, Health: pg.HealthDead}
-				n.view.StoreErr, n.view.Unverified, n.view.Check = storeErr, !tc.clean, tc.check
+				n.view.StoreErr, n.view.Disk.Clean, n.view.Check = storeErr, tc.clean, tc.check
 				if tc.async {
 					n.view.Quorum.K = 0
 				}
-				plan := n.state.Step(n.view)
+				plan := n.state.Step(n.view, nil)
 				require.Equal(t, tc.want, plan.Action, plan)
 				require.Equal(t, tc.written, plan.Written.LSN)
 			}

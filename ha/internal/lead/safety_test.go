@@ -19,7 +19,7 @@ func TestUnfinishedPromotionStaysClosed(t *testing.T) {
 		n.state.Promoted = promoted
 		n.view.StoreErr = "timeout"
 		n.view.Server.GateOpen = false
-		require.Equal(t, promoted, n.state.Step(n.view).Action == lead.OpenToClients)
+		require.Equal(t, promoted, n.state.Step(n.view, nil).Action == lead.OpenToClients)
 	}
 }
 
@@ -29,12 +29,12 @@ func TestBarrierFollowsTheSegmentSwitch(t *testing.T) {
 	v := n.view
 	v.Server.GateOpen = false
 	v.Switched = false
-	require.Equal(t, lead.RecordSwitch, n.state.Step(v).Action)
+	require.Equal(t, lead.RecordSwitch, n.state.Step(v, nil).Action)
 	v.Switched = true
 	v.Server.Flushed = 0x1000000
-	require.Equal(t, lead.Await, n.state.Step(v).Action, "a position in the old segment may refer to other WAL")
+	require.Equal(t, lead.Await, n.state.Step(v, nil).Action, "a position in the old segment may refer to other WAL")
 	v.Server.Senders[0].Flush = v.Server.Flushed
-	require.Equal(t, lead.OpenToClients, n.state.Step(v).Action)
+	require.Equal(t, lead.OpenToClients, n.state.Step(v, nil).Action)
 }
 
 func TestFutileFailoverExcusesOnlySessions(t *testing.T) {
@@ -51,11 +51,9 @@ func TestFutileFailoverExcusesOnlySessions(t *testing.T) {
 		n := serving()
 		v := n.view
 		v.Futile = tc.futile
-		require.Equal(t, lead.TryWrite, n.state.Step(v).Action, name)
-		v.Tried = true
-		v.CannotWrite = tc.failure
+		require.Equal(t, lead.TryWrite, n.state.Step(v, nil).Action, name)
 		v.Now = v.Now.Add(v.Timing.TTL)
-		require.Equal(t, tc.resigns, n.state.Step(v).Action == lead.Resign, name)
+		require.Equal(t, tc.resigns, n.state.Step(v, lead.Done{lead.TryWrite: tc.failure}).Action == lead.Resign, name)
 	}
 }
 
@@ -80,7 +78,7 @@ func TestServesUnobserved(t *testing.T) {
 		v.Now = v.Now.Add(2 * time.Second)
 		v.Server.Health = pg.HealthUnknown
 		v.Server.Role = pg.RoleUnknown
-		n.failures.CannotWrite = tc.failure
+		n.failures[lead.TryWrite] = tc.failure
 		n.step()
 		tc.change(v)
 		require.Equal(t, tc.want, n.state.ServesUnobserved(v.Server, v.Now, v.Timing), name)

@@ -29,9 +29,9 @@ func TestStalledPrimaryHandsOver(t *testing.T) {
 			t.Parallel()
 			n := serving()
 			v := &n.view
-			v.Server.Flushed, v.Replacement, v.Maintenance, v.Tried = 0x1000, tc.replacement, tc.maintenance, true
+			v.Server.Flushed, v.Replacement, v.Maintenance = 0x1000, tc.replacement, tc.maintenance
 			for second := range 60 {
-				plan := n.state.Step(*v)
+				plan := n.state.Step(*v, checked)
 				require.Equal(t, tc.resigns && second >= 2, plan.Action == lead.Resign && plan.Abstain, "after %d s: %s", second, plan)
 				require.Equal(t, tc.progress == 0 && second >= 5, n.state.CannotCommit(*v) != "", "after %d s", second)
 				v.Now = v.Now.Add(time.Second)
@@ -60,12 +60,12 @@ func TestStalledPrimaryWithUnsavedState(t *testing.T) {
 			n := serving()
 			v := &n.view
 			v.Quorum.Members = append(v.Quorum.Members, quorum.Member{Node: "c", Incarnation: "1"})
-			v.Server.Sync.Names, v.OthersCanElect, v.Tried, v.Repaired = []string{tc.standby}, tc.othersCanElect, true, true
+			v.Server.Sync.Names, v.OthersCanElect = []string{tc.standby}, tc.othersCanElect
 			if tc.unsaved {
 				v.StoreErr, v.Unsaved = "read-only file system", true
 			}
 			for second := range 60 {
-				plan := n.state.Step(*v)
+				plan := n.state.Step(*v, lead.Done{lead.TryWrite: nil, lead.RepairSetting: nil})
 				require.Equal(t, tc.resigns && second >= 10, plan.Action == lead.Resign && plan.Abstain, "after %d s: %s", second, plan)
 				require.Equal(t, tc.standby == "c.1" && second >= 5, n.state.CannotCommit(*v) != "", "after %d s", second)
 				v.Now = v.Now.Add(time.Second)

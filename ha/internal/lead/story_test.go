@@ -9,6 +9,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha/internal/lead"
 	"github.com/pghad/pghad/internal/test/script"
 	"github.com/pghad/pghad/pg"
 )
@@ -64,7 +65,7 @@ func (n *node) execute(words []string) (string, error) {
 			v.StoreErr = ""
 		}
 	case "lease": // "again", or "ends" and the time left on promises
-		if v.Lease = rest == "again"; !v.Lease {
+		if v.HoldsLock = rest == "again"; !v.HoldsLock {
 			v.Lasts, err = time.ParseDuration(words[2])
 		}
 	case "maintenance":
@@ -72,13 +73,11 @@ func (n *node) execute(words []string) (string, error) {
 	case "disk-full":
 		v.Server.DiskFull, v.SwitchoverTarget = "no space left on device", strings.TrimPrefix(rest, "everywhere")
 	case "cannot-write":
-		n.failures.CannotWrite = fails()
+		n.failures[lead.TryWrite] = fails()
 	case "overloaded":
-		n.failures.CannotWrite = pg.ErrOverloaded
+		n.failures[lead.TryWrite] = pg.ErrOverloaded
 	case "cannot-prepare":
-		n.failures.Unprepared = fails()
-	case "promotion-fails":
-		n.failures.NotPromoted = fails()
+		n.failures[lead.Prepare] = fails()
 	case "setting-cleared":
 		v.Server.Sync = pg.SyncSetting{}
 	case "unsettled":
