@@ -2,12 +2,10 @@ package hatest_test
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
-	"hash/fnv"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -28,7 +26,7 @@ import (
 )
 
 var (
-	mutants         = flag.String("mutants", "", "TestMutants: comma-separated mutant names, or \"all\" (default: a sample that depends on the commit)")
+	mutants         = flag.String("mutants", "", "TestMutants: comma-separated mutant names (default: all)")
 	mutantSeeds     = flag.Int("mutant-seeds", 500, "TestMutants: maximum number of seeds for detecting each mutant")
 	mutantElsewhere = flag.Bool("mutants-elsewhere", false, "TestMutants: verify that other packages' tests detect a mutant only if its patch lists them")
 	mutantFirst     = flag.Uint64("mutant-first", 1, "TestMutants: the first seed")
@@ -37,55 +35,55 @@ var (
 
 // elsewhere lists the packages that -mutants-elsewhere tests. The store backends are omitted
 // because they use only locks.
-var elsewhere = []string{"./dcs/lock/...", "./ha", "./internal/decide/election", "./ha/leadership", "./internal/localstate", "./ha/quorum", "./ha/record", "./internal/decide/rejoin", "./ha/role", "./internal/decide/switchover", "./ha/syncrep", "./ha/api", "./pg", "./internal/pgmodel", "./internal/test/integration", "./examples/..."}
+var elsewhere = []string{"./dcs/lock/...", "./ha", "./internal/decide/election", "./internal/localstate", "./ha/quorum", "./ha/record", "./internal/decide/rejoin", "./ha/role", "./internal/decide/switchover", "./ha/syncrep", "./ha/api", "./pg", "./internal/pgmodel", "./internal/test/integration", "./examples/..."}
 
 // simulated matches the tests in other packages that use the simulator or inject bugs themselves.
 const simulated = "TestLockerRandom|TestLockerMutants|TestClusters|TestPlantedBug.*"
 
-// mutantSlots limits how many mutants are built and run concurrently.
-var mutantSlots = make(chan struct{}, 2)
-
 // TestPatchesApply verifies that every mutant patch applies to the current source.
 func TestPatchesApply(t *testing.T) {
 	t.Parallel()
-	for _, patch := range mutantPatches(t) {
-		m, err := mutant.Read(patch)
-		require.NoError(t, err)
-		_, err = m.Overlay(t.TempDir(), moduleRoot)
-		assert.NoError(t, err)
-	}
+	combineMutants(t)
 }
 
-// TestMutants checks that the simulator catches planted defects. For each selected patch in
-// testdata/mutants it builds this package's tests with the defect and runs the patch's plan or
-// world until an expected rule is violated. The same run must be clean without the defect. Without
-// -mutants it runs a sample that depends on the commit. See testdata/mutants/README.md.
+// combineMutants returns an overlay with all mutants.
+func combineMutants(t *testing.T) string {
+	t.Helper()
+	var all []*mutant.Mutant
+	for _, patch := range mutantPatches(t) {
+		m := readMutant(t, patch)
+		m.namesTests(t)
+		all = append(all, m.Mutant)
+	}
+	overlay, err := mutant.Combine(t.TempDir(), moduleRoot, all)
+	require.NoError(t, err)
+	return overlay
+}
+
+// TestMutants checks that the simulator catches planted defects. It builds this package's tests once,
+// with all patches in testdata/mutants. For each selected patch, it activates the defect and runs the
+// patch's plan or world until an expected rule is violated. The same run must be clean without the
+// defect. See testdata/mutants/README.md.
 func TestMutants(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "mutants")
-	patches := mutantPatches(t)
-	selected := chosen(t, patches)
-	printf("%d mutants exist; running these (use -mutants all for all): %s\n", len(patches), strings.Join(selected, ", "))
-	for _, patch := range patches {
-		name := mutantName(patch)
+	overlay := combineMutants(t)
+	binary := filepath.Join(t.TempDir(), "mutants.test")
+	out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-overlay", overlay, "-o", binary, ".").CombinedOutput()
+	require.NoError(t, err, "%s", out)
+	for _, name := range chosen(t) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			m := readMutant(t, patch)
-			overlay, err := m.Overlay(t.TempDir(), moduleRoot)
-			require.NoError(t, err)
-			m.namesTests(t)
-			if !slices.Contains(selected, name) {
-				t.Skip("not selected; use -mutants all to run every mutant")
-			}
-			mutantSlots <- struct{}{}
-			defer func() { <-mutantSlots }()
+			m := readMutant(t, filepath.Join("testdata", "mutants", name+".patch"))
 			if *mutantElsewhere {
-				m.isFoundBelow(t, overlay, m.found)
-				m.passesElsewhere(t, overlay)
+				alone, err := m.Overlay(t.TempDir(), moduleRoot)
+				require.NoError(t, err)
+				m.isFoundBelow(t, alone, m.found)
+				m.passesElsewhere(t, alone)
 			} else if len(m.found) > 0 && !m.found[0].needsServers() {
 				m.isFoundBelow(t, overlay, m.found[:1])
 			}
-			m.isFound(t, overlay)
+			m.isFound(t, binary)
 		})
 	}
 }
@@ -103,44 +101,17 @@ func mutantName(patch string) string { return strings.TrimSuffix(filepath.Base(p
 // storedSeeds is the number of schedules of a stored plan that are tried.
 const storedSeeds = 20
 
-// mutantSample is the number of mutants that run by default.
-const mutantSample = 8
-
-// chosen returns the names of the mutants to run. The default sample is ordered by a hash of name
-// and commit, so that each mutant is equally likely.
-func chosen(t *testing.T, patches []string) []string {
+// chosen returns the names of the mutants to run.
+func chosen(t *testing.T) []string {
 	t.Helper()
-	all := make([]string, len(patches))
-	for i, patch := range patches {
-		all[i] = mutantName(patch)
+	if *mutants != "" {
+		return strings.Split(*mutants, ",")
 	}
-	switch *mutants {
-	case "all":
-		return all
-	case "":
-	default:
-		names := strings.Split(*mutants, ",")
-		require.Subset(t, all, names)
-		return names
+	var all []string
+	for _, patch := range mutantPatches(t) {
+		all = append(all, mutantName(patch))
 	}
-	rank := commitHasher(t)
-	slices.SortFunc(all, func(a, b string) int { return cmp.Compare(rank(a), rank(b)) })
-	return slices.Sorted(slices.Values(all[:min(mutantSample, len(all))]))
-}
-
-// commitHasher returns a function that hashes a name with the current commit, so that each commit
-// gets a different sample.
-func commitHasher(t *testing.T) func(name string) uint64 {
-	t.Helper()
-	commit, err := exec.CommandContext(t.Context(), "git", "rev-parse", "HEAD").Output()
-	if err != nil {
-		commit = nil // outside a Git checkout, use a fixed sample
-	}
-	return func(name string) uint64 {
-		h := fnv.New64a()
-		_, _ = fmt.Fprintf(h, "%s %s", bytes.TrimSpace(commit), name)
-		return h.Sum64()
-	}
+	return all
 }
 
 // planted is a mutant (a patch that plants a bug) together with its parsed header.
@@ -171,14 +142,14 @@ type huntResult struct {
 	Others map[string]int `json:"others"` // counts of unexpected violations in earlier seeds
 }
 
-// isFound builds this package's tests with the mutant and verifies that TestHunt detects it.
-func (m *planted) isFound(t *testing.T, overlay string) {
+// isFound verifies that TestHunt detects the mutant. The binary has this package's tests and all mutants.
+func (m *planted) isFound(t *testing.T, binary string) {
 	t.Helper()
-	binary := filepath.Join(t.TempDir(), m.Name+".test")
-	m.run(t, exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-ldflags=-s -w", "-overlay", overlay, "-o", binary, "."))
-	out := m.run(t, exec.CommandContext(t.Context(), binary,
+	cmd := exec.CommandContext(t.Context(), binary,
 		"-test.run", "^TestHunt$", "-test.timeout", "0", "-hunt", m.Name, "-mutant-seeds", fmt.Sprint(*mutantSeeds), "-mutant-first", fmt.Sprint(*mutantFirst),
-		"-save", *save))
+		"-save", *save)
+	cmd.Env = append(os.Environ(), m.Env())
+	out := m.run(t, cmd)
 	var found huntResult
 	_, output, ok := bytes.Cut(out, []byte(huntResultPrefix))
 	require.True(t, ok, "%s", out)
@@ -191,8 +162,7 @@ func (m *planted) isFound(t *testing.T, overlay string) {
 	}
 }
 
-// namesTests verifies that the tests in the patch's "Found" header exist, even if the mutant is not
-// in the sample.
+// namesTests verifies that the tests in the patch's "Found" header exist.
 func (m *planted) namesTests(t *testing.T) {
 	t.Helper()
 	for _, below := range m.found {
@@ -213,6 +183,7 @@ func (m *planted) isFoundBelow(t *testing.T, overlay string, tiers []detectingTe
 	for _, below := range tiers {
 		cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-vet=off", "-overlay", overlay, "-run", "^("+strings.Join(below.tests, "|")+")$", below.dir)
 		cmd.Dir = moduleRoot
+		cmd.Env = append(os.Environ(), m.Env())
 		out, _ := cmd.CombinedOutput() // expected to fail; the output is checked below
 		for _, name := range below.tests {
 			require.Contains(t, string(out), "--- FAIL: "+name+" ", "%s: %s does not detect the mutant", m.Name, name)
@@ -286,8 +257,7 @@ func (m *planted) run(t *testing.T, cmd *exec.Cmd) []byte {
 // huntResultPrefix starts the output line that contains a huntResult.
 const huntResultPrefix = "\nhunt result: "
 
-// TestHunt searches for a violation. TestMutants runs it in a test binary that was built with the
-// mutant.
+// TestHunt searches for a violation. TestMutants runs it with an active mutant.
 func TestHunt(t *testing.T) {
 	if *hunt == "" {
 		t.Skip("no -hunt")

@@ -45,34 +45,40 @@ func Read(path string) (*Mutant, error) {
 // Overlay writes the patched files and an overlay file for go's -overlay flag to dir, and returns
 // the path of the overlay file. Paths in the patch are relative to root.
 func (m *Mutant) Overlay(dir, root string) (string, error) {
-	replace := map[string]string{}
-	for n, f := range m.files {
-		path, err := filepath.Abs(filepath.Join(root, f.path))
+	sources := map[string]string{}
+	for _, f := range m.files {
+		source, err := os.ReadFile(filepath.Join(root, f.path)) //nolint:gosec // a file of this module
 		if err != nil {
 			return "", fmt.Errorf("mutant %s: %w", m.Name, err)
 		}
-		source, err := os.ReadFile(path) //nolint:gosec // a file of this module
-		if err != nil {
-			return "", fmt.Errorf("mutant %s: %w", m.Name, err)
-		}
-		patched, err := f.apply(string(source))
-		if err != nil {
+		if sources[f.path], err = f.apply(string(source)); err != nil {
 			return "", fmt.Errorf("the patch of mutant %s no longer applies; update it to inject the same defect into the current code: %w", m.Name, err)
 		}
-		replace[path] = filepath.Join(dir, fmt.Sprintf("%d-%s", n, filepath.Base(path)))
-		if err := os.WriteFile(replace[path], []byte(patched), 0o600); err != nil {
-			return "", fmt.Errorf("mutant %s: %w", m.Name, err)
+	}
+	return writeOverlay(dir, root, sources)
+}
+
+// writeOverlay writes sources, by their paths relative to root, and their overlay file to dir. It
+// returns the path of that file.
+func writeOverlay(dir, root string, sources map[string]string) (string, error) {
+	root, err := filepath.Abs(root)
+	if err != nil {
+		return "", err
+	}
+	replace := map[string]string{}
+	for path, source := range sources {
+		written := filepath.Join(dir, strings.ReplaceAll(path, "/", "-"))
+		if err := os.WriteFile(written, []byte(source), 0o600); err != nil {
+			return "", err
 		}
+		replace[filepath.Join(root, path)] = written
 	}
 	text, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {
-		return "", fmt.Errorf("mutant %s: %w", m.Name, err)
+		return "", err
 	}
 	overlay := filepath.Join(dir, "overlay.json")
-	if err := os.WriteFile(overlay, text, 0o600); err != nil {
-		return "", fmt.Errorf("mutant %s: %w", m.Name, err)
-	}
-	return overlay, nil
+	return overlay, os.WriteFile(overlay, text, 0o600)
 }
 
 // filePatch is the part of a patch that applies to one file.
