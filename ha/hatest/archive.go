@@ -10,7 +10,7 @@ import (
 // archiveTimeout is the time after which pg/pgctl abandons an archive that does not respond.
 const archiveTimeout = 20 * time.Second
 
-// FinishArchiving implements pg.Controller. The model has no archive, so this only counts the
+// FinishArchiving implements pg.Controller. The model archives nothing, so this only counts the
 // calls that would have completed it. It times out during the incident "fail NODE archive".
 func (c *controller) FinishArchiving(ctx context.Context, lease pg.Warrant) error {
 	if err := c.host.failure("archive"); err != nil {

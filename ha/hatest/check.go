@@ -110,12 +110,13 @@ func savedPlansDir(t *testing.T) string {
 	return filepath.Join("testdata", "hatest", filepath.FromSlash(t.Name()))
 }
 
-// plan returns the plan for a seed, without per-node settings and configuration changes.
+// plan returns the plan for a seed, without per-node settings and configuration changes. It also
+// omits "lock-role", because an agent does not have to maintain the replication role.
 func (s Simulation) plan(seed uint64) Plan {
 	p := NewPlan(seed)
 	p.Own, p.Next, p.First, p.NoFailover, p.Relaxed, p.Interval, p.Expect = nil, ha.Timing{}, nil, nil, nil, 0, nil
 	p.Incidents = slices.DeleteFunc(p.Incidents, func(i Incident) bool {
-		return slices.Contains([]string{"mode", "strict", "replicatefrom", "clonefrom", "slot"}, i.Verb)
+		return slices.Contains([]string{"mode", "strict", "replicatefrom", "clonefrom", "slot", "lock-role"}, i.Verb)
 	})
 	if s.Adjust != nil {
 		s.Adjust(&p)

@@ -45,6 +45,9 @@
 // plan from a seed. Plans have a text form (see [ParsePlan]), and failures are saved as plans
 // rather than seeds. A plan can add its own assertions; see [Expectation].
 //
+// The plan lines "feature fitness", "feature access" and "feature catch-up" give the controllers
+// the pg.Feature of that name. Half of the generated plans have all three.
+//
 // Clients insert rows throughout the run. Some use whichever server accepts writes, and one is
 // pinned to each server. At the end of the plan all faults are healed, and the cluster must become
 // healthy within a time limit.
@@ -165,12 +168,15 @@
 //	F35 corrupt files                lose-history, damage, fail NODE read-wal
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent
 //	    broken startup or login      symptom NODE sessions-fail|sessions-hang|no-start|no-open
+//	    unfit to be the primary      symptom NODE no-database|no-tls|miscollated
+//	    replication refused          symptom NODE no-replication; lock-role for all servers
 //	    records of another cluster   wrong-store NODE young|clone|restored|other
 //	F36 rewind fails                 fail or hang at each step; crash, kill-agent at crash points
 //	F37 clone fails                  as F36, or any incident on the source
 //	F38 promotion fails or times out as F36
 //	F39 shutdown fails or hangs      as F36; freeze NODE receiver, part
-//	F40 slot dropped, WAL removed    recycle, load
+//	F40 slot dropped, WAL removed    recycle, load, checkpoint
+//	    archive unavailable          fail or hang NODE archive
 //	F41 replay delayed               pause-replay, hold-replay, freeze NODE startup
 //	    limits differ                limit NODE N (in effect from the server's next start)
 //	F42 human error                  manual-stop, promote-by-hand, empty-setting, impostor,

@@ -72,6 +72,15 @@ func (s *simulation) symptom(i Incident, h *host) (undo func()) {
 	return func() { s.servers.touch(); cure() }
 }
 
+// lockRole revokes the replication role's right to log in.
+func (s *simulation) lockRole(h *host) (undo func()) {
+	unlock, err := s.servers.cluster.LockRole(h.name)
+	if err != nil {
+		return nil
+	}
+	return func() { s.servers.touch(); unlock() }
+}
+
 // receiver connects a third-party WAL receiver that reports a position the given number of bytes
 // ahead of the real one.
 func (s *simulation) receiver(i Incident, h *host) (undo func()) {

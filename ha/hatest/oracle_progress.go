@@ -174,6 +174,9 @@ func (s *simulation) blocksCandidate(voter, candidate string) bool {
 // its newest WAL. A candidate cannot catch up then, which is a documented limit.
 func (s *simulation) withholdsWAL(voter string) bool {
 	own := s.servers.cluster.Server(voter)
+	if own.RoleLocked { // only a primary can repair the role, and every copy of that WAL has the change
+		return true
+	}
 	return own.NoSessions && !slices.ContainsFunc(s.plan.nodeNames(), func(name string) bool {
 		other := s.servers.cluster.Server(name)
 		return other.Role == pg.RoleStandby && !other.NoSessions && other.Held == own.Held && s.records.Quorum.Value.InD(s.member(name))

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/test/simworld"
+	"github.com/pghad/pghad/pg"
 )
 
 // Plan describes a simulated cluster and its incidents. Failures are saved in the plan's text form,
@@ -58,6 +59,8 @@ type Plan struct {
 	Careless int
 	// consumer adds the consumer of a logical replication slot.
 	consumer bool
+	// features lists the optionalFeatures that the controllers support.
+	features []pg.Feature
 	// Budget, if true, skips incidents that would affect more hosts at once than the cluster is
 	// designed to tolerate.
 	Budget bool
@@ -210,6 +213,9 @@ func (p Plan) String() string {
 	if p.consumer {
 		b.WriteString("consumer\n")
 	}
+	for _, feature := range p.features {
+		fmt.Fprintf(&b, "feature %s\n", feature)
+	}
 	if p.Careless > 0 {
 		fmt.Fprintf(&b, "careless %d\n", p.Careless)
 	}
@@ -298,6 +304,12 @@ func (p *Plan) parse(line string) error {
 		p.Relaxed, r.Words = r.Words, nil
 	case "consumer":
 		p.consumer = true
+	case "feature":
+		feature := pg.Feature(r.Word())
+		if !slices.Contains(optionalFeatures, feature) {
+			return fmt.Errorf("unknown feature %q: expected one of %q", feature, optionalFeatures)
+		}
+		p.features = append(p.features, feature)
 	case "careless":
 		p.Careless = int(r.Uint()) //nolint:gosec // plans are trusted test input
 	case "network":

@@ -45,6 +45,7 @@ const (
 	streamSymptoms    randStream = "symptoms"
 	streamSavepoints  randStream = "savepoints"
 	streamLimits      randStream = "limits"
+	streamFeatures    randStream = "features"
 	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"
 	streamRelapses    randStream = "relapses"

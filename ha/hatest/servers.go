@@ -12,6 +12,7 @@ import (
 
 	"github.com/pghad/pghad/internal/pgmodel"
 	"github.com/pghad/pghad/internal/test/simworld"
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -126,12 +127,12 @@ func (s *servers) controller(a *agent, name string) *controller {
 // controller wraps the model's controller and differs from it in these ways:
 //
 //   - Status can hang, and SelfCheck can report an overload.
-//   - A paused host answers neither Ping nor TestTransfer.
+//   - A paused host does not answer Ping, TestTransfer or TryAccess.
 //   - CheckStream misses problems during the incident "fail NODE stream/check".
 //   - Stop first yields to the scheduler. It aborts all other operations, so it must wait until the
 //     agent's other goroutines are blocked. Otherwise the run would depend on goroutine order when
 //     one event, such as a lease expiry, wakes several of them.
-//   - Ping and TestTransfer first wait for their turn. An agent probes several hosts concurrently,
+//   - Those three methods first wait for their turn. An agent probes several hosts concurrently,
 //     and the operation has the same name for every host, so the order of the calls determines
 //     their latencies.
 type controller struct {
@@ -167,6 +168,18 @@ func (c *controller) Ping(ctx context.Context, up pg.Upstream) error {
 // TestTransfer implements pg.Controller.
 func (c *controller) TestTransfer(ctx context.Context, up pg.Upstream) error {
 	return c.probe(ctx, "transfer", up, c.Controller.TestTransfer)
+}
+
+// connectTimeout is the default timeout of pg/pgctl for a connection attempt.
+const connectTimeout = 2 * time.Second
+
+// TryAccess implements pg.Controller.
+func (c *controller) TryAccess(ctx context.Context, up pg.Upstream, rewind bool) error {
+	ctx, cancel := timectx.With(ctx, c.agent.Clock, connectTimeout, "connection to "+up.Address())
+	defer cancel()
+	return c.probe(ctx, "access", up, func(ctx context.Context, up pg.Upstream) error {
+		return c.Controller.TryAccess(ctx, up, rewind)
+	})
 }
 
 func (c *controller) probe(ctx context.Context, name string, up pg.Upstream, check func(context.Context, pg.Upstream) error) error {

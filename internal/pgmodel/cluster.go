@@ -48,6 +48,10 @@ type Config struct {
 	// Logical makes the servers report that they support failover slots; see Cluster.Consume.
 	Logical bool
 
+	// Features lists which of pg.FeatureFitness, pg.FeatureAccess and pg.FeatureCatchUp the
+	// controllers support.
+	Features []pg.Feature
+
 	Level       Level  // synchronous_commit of new sessions, default LevelOn
 	Version     int    // server_version_num, default 150018
 	SegmentSize pg.LSN // WAL segment size, default 16 MiB
@@ -114,6 +118,8 @@ type Cluster struct {
 	version uint64 // incremented when any server's enabled events may have changed; see View
 	ledger  []*Commit
 	clients int // number of sessions opened
+
+	roleChanges []*roleChange // oldest first; see LockRole
 }
 
 // New returns a cluster whose nodes have no data yet.

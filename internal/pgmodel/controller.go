@@ -262,7 +262,10 @@ func (k *Controller) gateOpen(p *process) bool {
 }
 
 // Supports implements pg.Controller. The model has no guard; package ha/hatest adds one.
-func (*Controller) Supports(feature pg.Feature) bool {
+func (k *Controller) Supports(feature pg.Feature) bool {
+	if slices.Contains(k.c.cfg.Features, feature) {
+		return !k.s.Witness || feature == pg.FeatureAccess // the others need data files
+	}
 	return slices.Contains([]pg.Feature{
 		pg.FeatureNoGuard, pg.FeatureSuspend, pg.FeatureProbe, pg.FeatureStoppedPosition,
 		pg.FeatureCheckStream, pg.FeatureRewindBeside,

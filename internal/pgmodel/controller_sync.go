@@ -51,10 +51,11 @@ func (k *Controller) Identify(ctx context.Context, up pg.Upstream) (pg.Remote, e
 
 // Ping implements pg.Controller.
 func (k *Controller) Ping(ctx context.Context, up pg.Upstream) error {
-	if err := k.remote(ctx, "look/ping", up, func(*process) error { return nil }); !errors.Is(err, errLoginFails) {
-		return err
+	err := k.remote(ctx, "look/ping", up, func(*process) error { return nil })
+	if errors.Is(err, errLoginFails) || errors.Is(err, errPeerRejected) {
+		return nil // a refusal is a response
 	}
-	return nil // a refusal is a response
+	return err
 }
 
 // TestTransfer implements pg.Controller.
@@ -101,6 +102,9 @@ func (k *Controller) remote(ctx context.Context, name string, up pg.Upstream, us
 		}
 		if s.proc == nil || !s.proc.admits() {
 			return fmt.Errorf("%s: %w: server is not accepting connections", s.Name, ErrRefused)
+		}
+		if s.proc.rejectsPeers() {
+			return fmt.Errorf("%s: %w: %w", s.Name, ErrRefused, errPeerRejected)
 		}
 		return use(s.proc)
 	})

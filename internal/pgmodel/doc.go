@@ -49,9 +49,10 @@
 // then reports client access as disabled, and completes the change before SyncView reports the
 // setting in effect.
 //
-// The model does not cover SQL, vacuum, logical slots, tablespaces, WAL archives, restore
-// commands, recovery targets, or a full disk outside pg_wal. Record lengths are arbitrary, so the
-// model may disagree with real servers about which of two diverged timelines has the higher LSN.
+// The model does not cover SQL, vacuum, logical slots, tablespaces, archiving, recovery targets, or
+// a full disk outside pg_wal. Record lengths are arbitrary, so the model may disagree with real
+// servers about which of two diverged timelines has the higher LSN. The methods behind
+// Config.Features follow package pg/pgctl, but no recipe compares them with real servers.
 //
 // # Guarantees
 //

@@ -38,6 +38,11 @@ func (c *Cluster) Load(node string, size pg.LSN) error {
 	})
 }
 
+// RequestCheckpoint makes a primary start a checkpoint, which removes the WAL that it no longer needs.
+func (c *Cluster) RequestCheckpoint(node string) error {
+	return c.write(node, "CHECKPOINT", func(p *process) { p.checkpointer.requested++ })
+}
+
 // write makes a primary generate and flush WAL.
 func (c *Cluster) write(node, what string, records func(*process)) error {
 	return c.do(node+": "+what, func() error {

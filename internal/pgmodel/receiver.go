@@ -247,6 +247,8 @@ func (r *receiver) handshake(upstream *server) error {
 		return fmt.Errorf("connection to %s refused", upstream.Name)
 	case !again && !up.admits():
 		return fmt.Errorf("%s is starting up or shutting down", upstream.Name)
+	case !again && up.rejectsPeers():
+		return fmt.Errorf("%s: %w", upstream.Name, errPeerRejected)
 	case upstream.disk.systemID != r.p.s.disk.systemID:
 		return fmt.Errorf("system identifiers of %s and %s differ", upstream.Name, r.p.s.Name)
 	case up.current() < r.timeline:
@@ -275,17 +277,22 @@ func (r *receiver) handshake(upstream *server) error {
 }
 
 // fetchHistories copies the history files for all timelines from the walreceiver's up to the
-// upstream's. It fails if the upstream lacks one (rule X5 in the package documentation).
+// upstream's.
 func (r *receiver) fetchHistories(upstream *server) error {
-	own, newest := &r.p.s.disk, upstream.proc.current()
-	for t := max(2, r.timeline); t <= newest; t++ {
-		if own.hasHistory(t) {
+	return r.p.s.disk.fetchHistories(&upstream.disk, upstream.Name, r.timeline, upstream.proc.current())
+}
+
+// fetchHistories copies the missing history files for a range of timelines from a node's disk. It
+// fails if that disk lacks one (rule X5 in the package documentation).
+func (d *disk) fetchHistories(source *disk, node string, oldest, newest pg.Timeline) error {
+	for t := max(2, oldest); t <= newest; t++ {
+		if d.hasHistory(t) {
 			continue
 		}
-		if !upstream.disk.hasHistory(t) {
-			return fmt.Errorf("%s has no history file for timeline %d", upstream.Name, t)
+		if !source.hasHistory(t) {
+			return fmt.Errorf("%s has no history file for timeline %d", node, t)
 		}
-		own.histories[t] = upstream.disk.histories[t]
+		d.histories[t] = source.histories[t]
 	}
 	return nil
 }

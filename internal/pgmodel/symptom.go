@@ -1,6 +1,7 @@
 package pgmodel
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -23,13 +24,26 @@ const (
 	NoStart Symptom = "no-start"
 	// NoOpen keeps a primary from opening client access, as an invalid access rule does.
 	NoOpen Symptom = "no-open"
+	// NoReplication makes the server refuse new connections from other servers only.
+	NoReplication Symptom = "no-replication"
+
+	// Only CheckFitness notices the remaining symptoms, because they do not affect the model's clients.
+
+	// NoDatabase means that the server cannot open one of its databases.
+	NoDatabase Symptom = "no-database"
+	// NoTLS means that the server does not offer TLS to clients.
+	NoTLS Symptom = "no-tls"
+	// Miscollated means that the host has another collation version than the one that built the indexes.
+	Miscollated Symptom = "miscollated"
 )
+
+var symptoms = []Symptom{SessionsFail, SessionsHang, NoStart, NoOpen, NoReplication, NoDatabase, NoTLS, Miscollated}
 
 // Afflict gives a node's server a symptom until the returned function is called. The symptom outlasts
 // restarts and clones. It returns an error for a witness.
 func (c *Cluster) Afflict(node string, symptom Symptom) (cure func(), err error) {
 	s := c.server(node)
-	if s == nil || s.Witness || !slices.Contains([]Symptom{SessionsFail, SessionsHang, NoStart, NoOpen}, symptom) {
+	if s == nil || s.Witness || !slices.Contains(symptoms, symptom) {
 		return nil, fmt.Errorf("could not give symptom %q to node %q: unknown symptom or server", symptom, node)
 	}
 	cure = func() {
@@ -63,6 +77,25 @@ func (*Controller) CheckSessions() {}
 // SessionFailure implements pg.Controller.
 func (k *Controller) SessionFailure() pg.SessionFailure {
 	return locked(k.c, func() pg.SessionFailure { return k.s.status(nil).SessionFailure })
+}
+
+// CheckFitness implements pg.Controller. Each call tests all databases.
+func (k *Controller) CheckFitness(ctx context.Context, _ string, _ []string) (pg.Fitness, error) {
+	var found pg.Fitness
+	err := k.session(ctx, "look/fitness", func(*process) error {
+		found.TLS = !k.s.has(NoTLS)
+		if k.s.has(NoStart) || k.s.has(NoOpen) {
+			found.ConfigProblem = "invalid configuration"
+		}
+		if k.s.has(NoDatabase) {
+			found.Unopened = map[string]string{"shop": "could not open file"}
+		}
+		if k.s.has(Miscollated) {
+			found.Miscollated = []string{"shop"}
+		}
+		return nil
+	})
+	return found, err
 }
 
 // locksOut reports whether the server is a primary that gives its controller no session.

@@ -18,6 +18,7 @@ type Server struct {
 	Suspended  bool // its processes are paused; see Controller.Suspend
 	NoSessions bool // see pg.Status.NoSessions
 	LowLimit   bool // see pg.Status.LowLimits
+	RoleLocked bool // see Cluster.LockRole
 	Generation uint64
 	Signal     bool // standby.signal exists, so the server would restart as a standby
 
@@ -71,6 +72,7 @@ func (s *server) truth() Server {
 	t.Suspended, t.NoSessions = p.suspended(), p.sessionless()
 	t.Setting, t.Commits, t.Replayed = p.postmaster.read.Sync, p.sync.defined, p.replayed
 	t.LowLimit = s.lowLimit
+	t.RoleLocked = p.roleIsLocked()
 	t.Promoting = p.phase == phasePromoting || p.startup != nil && p.startup.promote
 	switch p.phase {
 	case phasePrimary:
