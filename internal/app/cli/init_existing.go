@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/convert"
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/osuser"
@@ -46,7 +47,7 @@ type conversion struct {
 	flags   initFlags
 	options setup.Options
 	request convert.Request
-	journal *convert.Journal
+	journal *convert.Conversion
 	others  []setup.Node
 	hasLeft bool // the host has the files of a cluster that pghad leave has ended
 }
@@ -55,12 +56,12 @@ func refusal(err error) error {
 	return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w\nnothing was changed", err)}
 }
 
-// loadJournal returns the journal of a host on which a handover can run.
-func loadJournal(ctx context.Context, place setup.Place) (*convert.Journal, error) {
+// checkCanHandOver returns an error unless a handover can run on this host.
+func checkCanHandOver(ctx context.Context, place setup.Place) error {
 	if !osuser.Privileged() || !place.Managed(ctx) {
-		return nil, &usageError{errors.New("this command requires sudo, pghad's systemd unit and the configuration file " + setup.DefaultFile)}
+		return &usageError{errors.New("this command requires sudo, pghad's systemd unit and the configuration file " + setup.DefaultFile)}
 	}
-	return convert.Load(place)
+	return nil
 }
 
 // initExisting converts the running server, or continues an earlier conversion.
@@ -78,31 +79,34 @@ func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setu
 	if err := errors.Join(err, cluster.Check(self)); err != nil {
 		return setupError(err)
 	}
-	if c.journal, err = loadJournal(ctx, options.Place); err != nil {
+	if err := checkCanHandOver(ctx, options.Place); err != nil {
+		return err
+	}
+	if c.journal, err = convert.Load(options.Place); err != nil {
 		return err
 	}
 	j := c.journal
-	if j.Phase == convert.Left {
+	if j.Phase == handover.Left {
 		c.hasLeft = true
 		j.Clear()
 	}
-	arguments := convert.Digest(cluster)
-	hasOtherArguments := j.Phase != "" && j.Phase != convert.Configuring && j.Arguments != arguments
+	arguments := handover.Digest(cluster)
+	hasOtherArguments := j.Phase != "" && j.Phase != handover.Configuring && j.Arguments != arguments
 	switch {
 	case j.Departing():
 		return refusal(errors.New("pghad leave has not finished on this host; repeat it"))
-	case hasOtherArguments && j.Phase == convert.Waiting:
+	case hasOtherArguments && j.Phase == handover.Waiting:
 		return refusal(errors.New("this host was set up with other arguments; repeat those, or run pghad reset on all hosts, which leaves this server alone"))
 	case hasOtherArguments: // pghad reset would take the server out of service.
 		return refusal(errors.New("this server has been handed over to pghad with other arguments; " +
 			"change its access rules and settings with pghad edit-config, add nodes with pghad bundle, or undo the conversion with pghad leave"))
 	case j.Converting() && !flags.check:
 		err = c.handOver(ctx)
-	case j.Phase == "" || j.Phase == convert.Configuring || j.Phase == convert.Waiting:
+	case j.Phase == "" || j.Phase == handover.Configuring || j.Phase == handover.Waiting:
 		j.Arguments = arguments
 		err = c.run(ctx)
 	}
-	if err != nil || flags.check || j.Phase == convert.Waiting {
+	if err != nil || flags.check || j.Phase == handover.Waiting {
 		return err
 	}
 	if err := c.await(ctx, c.missingReplicas); err != nil {
@@ -139,7 +143,7 @@ func (c *conversion) run(ctx context.Context) error {
 	if err := c.adaptHost(ctx, plan); err != nil {
 		return err
 	}
-	if c.journal.Phase != convert.Waiting {
+	if c.journal.Phase != handover.Waiting {
 		if err := c.configure(ctx, plan); err != nil {
 			errDiscard := c.journal.Discard()
 			errExtras := c.options.Place.RemoveAgentExtras()
@@ -157,7 +161,7 @@ func (c *conversion) run(ctx context.Context) error {
 	}
 	c.journal.Failure = ""
 	c.journal.Progress = nil
-	if err := c.journal.Save(convert.Waiting); err != nil {
+	if err := c.journal.Save(handover.Waiting); err != nil {
 		return err
 	}
 	return c.handOver(ctx)
@@ -175,13 +179,13 @@ func (c *conversion) inspect(ctx context.Context) (*convert.Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	settings := convert.Digest(j.DataDir, plan.Existing, plan.Cluster.Inherited)
-	if j.Phase == convert.Waiting && j.Settings != settings {
+	settings := handover.Digest(j.DataDir, plan.Existing, plan.Cluster.Inherited)
+	if j.Phase == handover.Waiting && j.Settings != settings {
 		return nil, errors.New("the server's addresses, access rules or settings have changed since the nodes were configured; " +
 			"run pghad reset on all hosts, which leaves this server alone, and repeat this command")
 	}
 	j.Settings = settings
-	if j.Phase == convert.Waiting { // pghad join repeats the checks.
+	if j.Phase == handover.Waiting { // pghad join repeats the checks.
 		return plan, nil
 	}
 	return plan, errors.Join(c.checkOwnHost(ctx, plan), c.checkOtherHosts(ctx, plan))
@@ -189,7 +193,7 @@ func (c *conversion) inspect(ctx context.Context) (*convert.Plan, error) {
 
 // checkOwnHost verifies that the server could start under pghad.
 func (c *conversion) checkOwnHost(ctx context.Context, plan *convert.Plan) error {
-	if c.journal.Phase == convert.Configuring { // The files of the interrupted run are in the way.
+	if c.journal.Phase == handover.Configuring { // The files of the interrupted run are in the way.
 		return nil
 	}
 	place := c.options.Place
@@ -253,7 +257,7 @@ func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
 		}
 		c.sayf("added the suffix %s to the certificates and the state of the former node", suffix)
 	}
-	if j.Phase == convert.Configuring { // An interrupted run may have left some files.
+	if j.Phase == handover.Configuring { // An interrupted run may have left some files.
 		for _, node := range c.others {
 			_ = osuser.AsRoot(func() error { return os.Remove(bundlePath(c.flags.bundles, node.Name)) }) // writeBundles reports a remaining file.
 		}
@@ -261,7 +265,7 @@ func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
 			return err
 		}
 	}
-	if err := j.Save(convert.Configuring); err != nil {
+	if err := j.Save(handover.Configuring); err != nil {
 		return setupError(err)
 	}
 	if err := place.MakeDirs(j.StateDir, j.DataDir+".etcd"); err != nil {
@@ -283,7 +287,7 @@ func (c *conversion) configure(ctx context.Context, plan *convert.Plan) error {
 		return err
 	}
 	c.warnAboutZones(plan.Cluster, plan.Cluster.Layout())
-	return j.Save(convert.Waiting)
+	return j.Save(handover.Waiting)
 }
 
 // formStore starts the agents. It returns false if the operator has yet to install bundles.
@@ -317,7 +321,7 @@ func (c *conversion) handOver(ctx context.Context) error {
 	if err := j.Detach(ctx, c.sayLine); err != nil {
 		return &outcomeError{code: ExitUnknown, err: err}
 	}
-	if j.Phase == convert.Waiting {
+	if j.Phase == handover.Waiting {
 		return fmt.Errorf("could not hand over the server: %s; it is back under %s; repeat this command to try again", j.Failure, j.Service.Unit)
 	}
 	c.sayf("PostgreSQL runs under pghad; clients can write while the replicas are cloned")

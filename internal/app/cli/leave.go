@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/convert"
+	"github.com/pghad/pghad/internal/app/handover"
+	"github.com/pghad/pghad/internal/app/leave"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/clusterstate"
 )
@@ -49,12 +51,15 @@ func (a *app) defaultPlace() (setup.Place, error) {
 	return a.place(placeFlags{file: setup.DefaultFile})
 }
 
-func (a *app) defaultJournal(ctx context.Context) (*convert.Journal, error) {
+func (a *app) defaultJournal(ctx context.Context) (*leave.Departure, error) {
 	place, err := a.defaultPlace()
 	if err != nil {
 		return nil, err
 	}
-	return loadJournal(ctx, place)
+	if err := checkCanHandOver(ctx, place); err != nil {
+		return nil, err
+	}
+	return leave.Load(place)
 }
 
 func (a *app) runLeave(ctx context.Context, yes bool) error {
@@ -65,7 +70,7 @@ func (a *app) runLeave(ctx context.Context, yes bool) error {
 	switch {
 	case err != nil:
 		return err
-	case j.Phase == convert.Waiting:
+	case j.Phase == handover.Waiting:
 		return refusal(errors.New("pghad init --existing has not taken over the server yet; repeat it, or abandon it with pghad reset, which leaves the server alone"))
 	case j.Converting():
 		return refusal(errors.New("pghad init --existing is restarting the server; repeat that command to see its result"))
@@ -77,7 +82,7 @@ func (a *app) runLeave(ctx context.Context, yes bool) error {
 	if err := j.Depart(ctx, a.sayLine); err != nil {
 		return &outcomeError{code: ExitUnknown, err: err}
 	}
-	if j.Phase != convert.Left {
+	if j.Phase != handover.Left {
 		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%s; pghad still runs the server", j.Failure)}
 	}
 	return a.print(fmt.Sprintf("PostgreSQL runs under %s, with the configuration file %s.\n"+
@@ -86,8 +91,8 @@ func (a *app) runLeave(ctx context.Context, yes bool) error {
 }
 
 // planDeparture prints what leave would do, and prompts.
-func (a *app) planDeparture(ctx context.Context, j *convert.Journal, yes bool) error {
-	plan, err := j.PrepareDeparture(ctx)
+func (a *app) planDeparture(ctx context.Context, j *leave.Departure, yes bool) error {
+	plan, err := j.Prepare(ctx)
 	if err != nil {
 		return refusal(err)
 	}
@@ -106,7 +111,14 @@ func (a *app) handover() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return j.Run(cmd.Context())
+			if j.Departing() || j.Phase == handover.Prepared {
+				return j.Run(cmd.Context())
+			}
+			conversion, err := convert.Load(j.Place)
+			if err != nil {
+				return err
+			}
+			return conversion.Run(cmd.Context())
 		}),
 	}
 }

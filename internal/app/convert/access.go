@@ -9,17 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/redact"
-)
-
-// These are the positions of the fields in a local rule of pg_hba.conf.
-const (
-	typeField = iota
-	databaseField
-	userField
-	localMethodField
 )
 
 // planAccess moves the access rules into pghad's configuration. It expands the references to other
@@ -35,24 +28,24 @@ func (p *Plan) planAccess() error {
 	for _, rule := range rules {
 		// A server has one list of issuers, and any of them could issue a certificate for the
 		// superuser.
-		if usesClientCertificates(rule) {
+		if handover.UsesClientCertificates(rule) {
 			p.refusef("the rule %q uses client certificates, but only the nodes' certificates can log in to a cluster from pghad init; "+
 				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/configuration.md", redact.Rule(rule.String()))
 		}
 	}
 
 	hba := p.admitNodes()
-	hba = append(hba, linesOf(rules)...)
+	hba = append(hba, handover.LinesOf(rules)...)
 	hba = append(hba, "hostssl all postgres all cert")
-	p.other.addf("The last access rule lets the role postgres log in with a node's certificate, and the user name map pghad covers its logins on the socket.")
+	p.other.Addf("The last access rule lets the role postgres log in with a node's certificate, and the user name map pghad covers its logins on the socket.")
 	for _, network := range p.Cluster.Clients {
 		hba = append(hba, "hostssl all all "+network+" scram-sha-256")
-		p.noticed.addf("All roles can also log in from %s, with TLS and a password.", network)
+		p.noticed.Addf("All roles can also log in from %s, with TLS and a password.", network)
 	}
 	p.setList("postgres.hba", hba)
 
 	superusers := p.keepLocalSuperuser(rules, ident)
-	p.setList("postgres.ident", append(linesOf(ident), superusers...))
+	p.setList("postgres.ident", append(handover.LinesOf(ident), superusers...))
 	return errors.Join(errRules, errIdent)
 }
 
@@ -66,25 +59,13 @@ func (p *Plan) withoutFormerCluster(rules []conf.Rule) []conf.Rule {
 	}
 	var kept []conf.Rule
 	for _, rule := range rules {
-		if usesClientCertificates(rule) {
-			p.noticed.addf("The rule %q is removed, because it admits certificates of the former cluster.", rule.String())
+		if handover.UsesClientCertificates(rule) {
+			p.noticed.Addf("The rule %q is removed, because it admits certificates of the former cluster.", rule.String())
 		} else {
 			kept = append(kept, rule)
 		}
 	}
 	return kept
-}
-
-func linesOf(rules []conf.Rule) (lines []string) {
-	for _, rule := range rules {
-		lines = append(lines, rule.String())
-	}
-	return lines
-}
-
-func usesClientCertificates(rule conf.Rule) bool {
-	host, isHost := rule.Host()
-	return isHost && host.VerifiesCertificate()
 }
 
 // admitNodes returns the rules with which pghad psql logs in from the database servers. They precede
@@ -94,9 +75,9 @@ func (p *Plan) admitNodes() (lines []string) {
 	for _, node := range p.Cluster.Nodes {
 		// Programs on this host may log in with the superuser's password, and the rule would lock
 		// them out.
-		mayUsePassword := node == p.Self && p.Passwords[superuser]
+		mayUsePassword := node == p.Self && p.Passwords[handover.Superuser]
 		if mayUsePassword {
-			p.lacking.addf("While this host is not the primary, pghad psql here prompts for the password of the role postgres. On the other nodes it does not.")
+			p.lacking.Addf("While this host is not the primary, pghad psql here prompts for the password of the role postgres. On the other nodes it does not.")
 		}
 		if p.Cluster.IsWitness(node.Name) || mayUsePassword {
 			continue
@@ -109,7 +90,7 @@ func (p *Plan) admitNodes() (lines []string) {
 		hosts = append(hosts, node.Address)
 	}
 	if len(hosts) > 0 {
-		p.noticed.addf("With TLS from %s, the role postgres needs a node's certificate to log in. The other access rules remain.", strings.Join(hosts, ", "))
+		p.noticed.Addf("With TLS from %s, the role postgres needs a node's certificate to log in. The other access rules remain.", strings.Join(hosts, ", "))
 	}
 	return lines
 }
@@ -120,46 +101,27 @@ func (p *Plan) admitNodes() (lines []string) {
 func (p *Plan) keepLocalSuperuser(rules, ident []conf.Rule) (entries []string) {
 	var current conf.Rule
 	method := ""
-	if at := slices.IndexFunc(rules, coversLocalSuperuser); at >= 0 {
+	if at := slices.IndexFunc(rules, handover.CoversLocalSuperuser); at >= 0 {
 		current = rules[at]
 		differs := func(earlier conf.Rule) bool {
-			return mayCoverLocalSuperuser(earlier) && earlier[localMethodField:].String() != current[localMethodField:].String()
+			return handover.MayCoverLocalSuperuser(earlier) && earlier[handover.LocalMethodField:].String() != current[handover.LocalMethodField:].String()
 		}
 		if !slices.ContainsFunc(rules[:at], differs) {
-			method = current[localMethodField].Value()
+			method = current[handover.LocalMethodField].Value()
 		}
 	}
 	switch method {
 	case "trust":
-		return []string{"pghad /. " + superuser} // The regular expression matches every user.
+		return []string{"pghad /. " + handover.Superuser} // The regular expression matches every user.
 	case "peer", "ident":
-		options := slices.Concat(current[localMethodField+1:]...)
+		options := slices.Concat(current[handover.LocalMethodField+1:]...)
 		for _, entry := range ident {
 			if options.Contains("map=" + entry[0].Value()) {
 				entries = append(entries, "pghad "+entry[1:].String())
 			}
 		}
 	default:
-		p.noticed.addf("On the socket, only the system user postgres can log in as the role postgres. Other users need TCP for that role.")
+		p.noticed.Addf("On the socket, only the system user postgres can log in as the role postgres. Other users need TCP for that role.")
 	}
 	return entries
-}
-
-// coversLocalSuperuser reports whether a rule applies to the superuser's logins on the socket, for
-// all databases.
-func coversLocalSuperuser(rule conf.Rule) bool {
-	if len(rule) <= localMethodField || rule[typeField].Value() != "local" {
-		return false
-	}
-	coversRole := rule[userField].HasKeyword("all") || rule[userField].Contains(superuser)
-	return coversRole && rule[databaseField].HasKeyword("all")
-}
-
-// mayCoverLocalSuperuser reports whether a rule may apply to one of the superuser's SQL sessions on
-// the socket.
-func mayCoverLocalSuperuser(rule conf.Rule) bool {
-	if len(rule) <= localMethodField || rule[typeField].Value() != "local" || rule[databaseField].String() == "replication" {
-		return false
-	}
-	return rule[userField].MayCover(superuser)
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/certs"
 )
 
@@ -21,13 +22,8 @@ func (p *Plan) certificatesIn(path string) []*x509.Certificate {
 }
 
 // inDataDir resolves a path in a setting, as PostgreSQL does.
-func (p *Plan) inDataDir(path string) string { return resolve(p.Settings["data_directory"], path) }
-
-func resolve(dir, path string) string {
-	if filepath.IsAbs(path) {
-		return path
-	}
-	return filepath.Join(dir, path)
+func (p *Plan) inDataDir(path string) string {
+	return handover.Resolve(p.Settings["data_directory"], path)
 }
 
 // planCertificate decides whether the server keeps its own certificate, and how the nodes verify it.
@@ -39,12 +35,12 @@ func (p *Plan) planCertificate() {
 		}
 	}
 	if p.Settings["ssl_ca_file"] != "" {
-		p.noticed.addf("ssl_ca_file changes to pghad's CA, so clients must not present a certificate of their own.")
+		p.noticed.Addf("ssl_ca_file changes to pghad's CA, so clients must not present a certificate of their own.")
 	} else {
-		p.other.addf("ssl_ca_file names pghad's CA, which verifies the certificates of the nodes.")
+		p.other.Addf("ssl_ca_file names pghad's CA, which verifies the certificates of the nodes.")
 	}
 	if !p.keepsCertificate() {
-		p.noticed.addf("The server offers TLS with a new certificate from pghad (ssl, ssl_cert_file, ssl_key_file). Clients that verify it need /etc/pghad/ca.crt.")
+		p.noticed.Addf("The server offers TLS with a new certificate from pghad (ssl, ssl_cert_file, ssl_key_file). Clients that verify it need /etc/pghad/ca.crt.")
 		return
 	}
 
@@ -58,7 +54,7 @@ func (p *Plan) planCertificate() {
 	p.Existing.CertFile = file
 	p.Existing.KeyFile = p.Settings["ssl_key_file"]
 	leaf := chain[0]
-	p.lacking.addf("Only this host has the certificate for %s, which you continue to renew. The other nodes have certificates from pghad. "+
+	p.lacking.Addf("Only this host has the certificate for %s, which you continue to renew. The other nodes have certificates from pghad. "+
 		"Clients that verify certificates need /etc/pghad/server-roots.crt, and the nodes' addresses instead of another name.",
 		cmp.Or(strings.Join(leaf.DNSNames, ", "), leaf.Subject.CommonName))
 }
@@ -93,7 +89,7 @@ func (p *Plan) planVerification(file string, chain []*x509.Certificate) {
 		p.refusef("the server's certificate does not name %s, and its CA may be public; name a private CA with --server-ca, %s", p.Self.Address, useNodeCertificate)
 	default:
 		p.Cluster.Inherited.VerifyCA = true
-		p.other.addf("The server's certificate does not name %s, so the nodes and pghad dsn verify only the issuer (verify-ca).", p.Self.Address)
+		p.other.Addf("The server's certificate does not name %s, so the nodes and pghad dsn verify only the issuer (verify-ca).", p.Self.Address)
 	}
 	for _, issuer := range issuers {
 		p.Existing.ServerCA += string(certs.Encode(issuer))

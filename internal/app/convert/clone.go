@@ -31,7 +31,7 @@ func (p *Plan) checkClone(dataDir string) error {
 			return skip(entry)
 		case slices.Contains(rewrittenFiles, name): // pghad replaces these.
 		case entry.Type() == fs.ModeSymlink:
-			p.lacking.addf("The symbolic link %s is not copied to the replicas.", path)
+			p.lacking.Addf("The symbolic link %s is not copied to the replicas.", path)
 		case len(name) > maxTarName:
 			p.refusef("the name of %s is too long for pg_basebackup, so the replicas could not be cloned; move it out of the data directory", path)
 			return skip(entry)

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/shell"
 	"github.com/pghad/pghad/internal/postgres/bindir"
@@ -58,14 +59,14 @@ func (p *Plan) NeedsToCheck(node setup.Node) setup.Needs {
 
 // findNeeds determines what another host needs to take the server's place. A replica that lacks a
 // library or a locale may run well until its promotion, so pghad join checks these in advance.
-func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
+func (p *Plan) findNeeds(ctx context.Context, c *Conversion) error {
 	const spareSpace = 1 << 30 // for WAL
-	p.Space[j.DataDir] += spareSpace
-	j.BinDir = p.chooseBinDir(j.place.BinDir)
+	p.Space[c.DataDir] += spareSpace
+	c.BinDir = p.chooseBinDir(c.Place.BinDir)
 	p.needs = setup.Needs{
 		Major:      p.major(),
-		BinDir:     j.BinDir,
-		DataDir:    j.DataDir,
+		BinDir:     c.BinDir,
+		DataDir:    c.DataDir,
 		Arch:       runtime.GOARCH,
 		Memory:     p.Buffers,
 		Space:      p.Space,
@@ -75,17 +76,17 @@ func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
 		Writable:   p.writableDirs(),
 	}
 	// A server that was started by hand has the many unrelated variables of a shell.
-	if !j.startedByHand() {
-		for _, variable := range serviceVariables(j.DataDir) {
+	if !c.startedByHand() {
+		for _, variable := range handover.ServiceVariables(c.DataDir) {
 			name, _, _ := strings.Cut(variable, "=")
 			p.needs.Variables = append(p.needs.Variables, name)
 		}
 	}
-	if err := p.needDatabases(ctx, j); err != nil {
+	if err := p.needDatabases(ctx, c); err != nil {
 		return err
 	}
 	for slot, plugin := range p.Slots {
-		p.needLibraries(splitList(plugin), "the slot "+slot)
+		p.needLibraries(handover.SplitList(plugin), "the slot "+slot)
 	}
 	for name, value := range p.Settings {
 		p.needSetting(ctx, name, value)
@@ -94,9 +95,9 @@ func (p *Plan) findNeeds(ctx context.Context, j *Journal) error {
 		name, value, _ := strings.Cut(setting, "=")
 		p.needSetting(ctx, name, value)
 	}
-	p.other.addf("The other database servers get a copy in %s. A data directory without tables is stopped and renamed there.", j.DataDir)
-	p.notePersonalFiles(j.place.Owner.Home)
-	return p.checkClone(j.DataDir)
+	p.other.Addf("The other database servers get a copy in %s. A data directory without tables is stopped and renamed there.", c.DataDir)
+	p.notePersonalFiles(c.Place.Owner.Home)
+	return p.checkClone(c.DataDir)
 }
 
 // startParameters returns the parameters for the rehearsal. Free text may be secret, and Needs appear on
@@ -121,7 +122,7 @@ func (p *Plan) startParameters() map[string]string {
 // writableDirs returns the directories that the server writes to.
 func (p *Plan) writableDirs() []string {
 	dirs := slices.Sorted(maps.Keys(p.Space))
-	dirs = append(dirs, splitList(p.Settings["unix_socket_directories"])...)
+	dirs = append(dirs, handover.SplitList(p.Settings["unix_socket_directories"])...)
 	if p.Settings["logging_collector"] == "on" {
 		dirs = append(dirs, p.Settings["log_directory"])
 	}
@@ -133,7 +134,7 @@ func (p *Plan) notePersonalFiles(home string) {
 	for _, name := range []string{".pgpass", ".pg_service.conf", ".postgresql"} {
 		path := filepath.Join(home, name)
 		if _, err := os.Stat(path); err == nil {
-			p.lacking.addf("%s is not copied. Copy it to the other hosts if pg_cron, subscriptions, foreign servers or scripts use it.", path)
+			p.lacking.Addf("%s is not copied. Copy it to the other hosts if pg_cron, subscriptions, foreign servers or scripts use it.", path)
 		}
 	}
 }
@@ -154,13 +155,13 @@ func (p *Plan) chooseBinDir(requested string) string {
 }
 
 // needDatabases requires the extensions, libraries and locales that the databases use.
-func (p *Plan) needDatabases(ctx context.Context, j *Journal) error {
+func (p *Plan) needDatabases(ctx context.Context, c *Conversion) error {
 	locales := slices.Clone(p.Locales)
-	libc := j.place.Libc(ctx)
+	libc := c.Place.Libc(ctx)
 	var withUnlogged []string
 	for _, name := range p.Databases {
 		var db database
-		if err := j.query(ctx, name, databaseQuery, &db); err != nil {
+		if err := c.login(name).Query(ctx, databaseQuery, &db); err != nil {
 			return err
 		}
 		for _, extension := range db.Extensions {
@@ -185,7 +186,7 @@ func (p *Plan) needDatabases(ctx context.Context, j *Journal) error {
 		}
 	}
 	if len(withUnlogged) > 0 {
-		p.lacking.addf("The unlogged tables in %s are not replicated. They are empty after a failover or a switchover.", strings.Join(withUnlogged, ", "))
+		p.lacking.Addf("The unlogged tables in %s are not replicated. They are empty after a failover or a switchover.", strings.Join(withUnlogged, ", "))
 	}
 	locales = slices.DeleteFunc(locales, func(locale string) bool { return locale == "" })
 	slices.Sort(locales)
@@ -229,7 +230,7 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 	case ownPath.MatchString(name) || conf.IsHostTLSSetting(name) || name == "ssl_passphrase_command":
 		return
 	case strings.HasSuffix(name, "_libraries"):
-		p.needLibraries(splitList(value), name)
+		p.needLibraries(handover.SplitList(value), name)
 	case strings.HasSuffix(name, "_command"):
 		for _, program := range shell.Programs(value) {
 			if shell.Installed(ctx, program) || p.inServerPath(program) { // Otherwise, this host does without it too.
@@ -247,7 +248,7 @@ func (p *Plan) needSetting(ctx context.Context, name, value string) {
 
 // inServerPath reports whether the server finds a program, whose PATH may differ from that of sudo.
 func (p *Plan) inServerPath(program string) bool {
-	for _, variable := range serverEnvironment(p.needs.DataDir) {
+	for _, variable := range handover.ServerEnvironment(p.needs.DataDir) {
 		if dirs, isPath := strings.CutPrefix(variable, "PATH="); isPath {
 			return slices.ContainsFunc(filepath.SplitList(dirs), func(dir string) bool {
 				_, err := os.Stat(filepath.Join(dir, program))

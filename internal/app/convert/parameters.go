@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/servercheck"
@@ -118,22 +119,22 @@ func (p *Plan) listChanges(after map[string]string) {
 		switch {
 		case unchanged || unlisted.MatchString(name):
 		case consequences[name] != "":
-			p.noticed.addf("%s changes from '%s' to '%s'. %s", name, written, after[name], consequences[name])
+			p.noticed.Addf("%s changes from '%s' to '%s'. %s", name, written, after[name], consequences[name])
 		default:
-			minor = append(minor, describeSetting(name, after[name]))
+			minor = append(minor, handover.DescribeSetting(name, after[name]))
 		}
 	}
 	if len(minor) > 0 {
-		p.other.addf("Replication and failovers need these settings: %s.", strings.Join(minor, ", "))
+		p.other.Addf("Replication and failovers need these settings: %s.", strings.Join(minor, ", "))
 	}
 	if p.archiveCommand() != "" && p.Settings["restore_command"] == "" {
-		p.lacking.addf("Set backup.restore_command. Without it, archiving can stop after a change of the primary; see %s/archive.md.", manual)
+		p.lacking.Addf("Set backup.restore_command. Without it, archiving can stop after a change of the primary; see %s/archive.md.", manual)
 	}
 	if p.major() >= 17 && p.Settings["wal_level"] == "logical" {
-		p.noticed.addf("A logical slot with the option failover sends a change only once the replicas have it (synchronized_standby_slots). " +
+		p.noticed.Addf("A logical slot with the option failover sends a change only once the replicas have it (synchronized_standby_slots). " +
 			"For that, the replicas turn on sync_replication_slots and hot_standby_feedback.")
 	}
-	p.other.addf("pghad sets primary_conninfo, primary_slot_name, restore_command, max_standby_streaming_delay, max_standby_archive_delay " +
+	p.other.Addf("pghad sets primary_conninfo, primary_slot_name, restore_command, max_standby_streaming_delay, max_standby_archive_delay " +
 		"and wal_retrieve_retry_interval for each node's role. It adds its module to shared_preload_libraries, with the parameters pghad_hold.active and pghad_hold.subscriptions.")
 }
 
@@ -143,7 +144,7 @@ func (p *Plan) checkSettings() {
 		p.refusef("the server might not restart, because of %s", problem)
 	}
 	if len(p.Pending) > 0 {
-		p.noticed.addf("The restart also applies your pending changes of %s, unless they are addresses or paths.", strings.Join(p.Pending, ", "))
+		p.noticed.Addf("The restart also applies your pending changes of %s, unless they are addresses or paths.", strings.Join(p.Pending, ", "))
 	}
 	switch {
 	case p.Settings["archive_mode"] != "off" && p.Settings["archive_library"] != "":
@@ -151,10 +152,10 @@ func (p *Plan) checkSettings() {
 	case p.ArchiveFails:
 		p.refusef("WAL archiving is failing or behind; see pg_stat_archiver")
 	case p.archiveCommand() != "":
-		p.noticed.addf("archive_command shows a wrapper, which runs your command only on the primary. Your command moves to postgres.archive.command.")
-		p.lacking.addf("Another host then runs your archive command, so it must reach the same archive from there. For pghad restore, see %s/backup.md.", manual)
+		p.noticed.Addf("archive_command shows a wrapper, which runs your command only on the primary. Your command moves to postgres.archive.command.")
+		p.lacking.Addf("Another host then runs your archive command, so it must reach the same archive from there. For pghad restore, see %s/backup.md.", manual)
 	}
 	if slices.ContainsFunc(p.RoleSettings, unsafeCommit.MatchString) {
-		p.lacking.addf("A role or database lowers synchronous_commit (see \\drds in psql). A failover can lose its latest commits.")
+		p.lacking.Addf("A role or database lowers synchronous_commit (see \\drds in psql). A failover can lose its latest commits.")
 	}
 }

@@ -3,7 +3,6 @@ package convert
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/certs"
 )
@@ -34,27 +34,22 @@ type Plan struct {
 	Log string
 
 	// These are the sections of the plan's text.
-	noticed, lacking, other sentences
+	noticed, lacking, other handover.Sentences
 
 	server
 	needs      setup.Needs
 	reach      *reach            // nil if the server already listens on the node's address
 	parameters map[string]string // postgres.parameters
 	written    map[string]string // the parameters in the server's files and on its command line
-	altered    []string          // see origin.Altered
+	altered    []string          // see handover.Origin.Altered
 	problems   []error
 }
 
 // String returns the plan for the operator, with the most important section first.
 func (p *Plan) String() string {
-	return p.noticed.under("What clients, backups and monitoring will notice:") +
-		p.lacking.under("What the server will lack after a failover:") +
-		p.other.under("Other changes:")
-}
-
-// Digest returns a hash of values that contain no pointers. It is too short to confirm a guessed secret.
-func Digest(values ...any) string {
-	return fmt.Sprintf("%.3x", sha256.Sum256(fmt.Append(nil, values...)))
+	return p.noticed.Under("What clients, backups and monitoring will notice:") +
+		p.lacking.Under("What the server will lack after a failover:") +
+		p.other.Under("Other changes:")
 }
 
 func (p *Plan) refusef(format string, args ...any) {
@@ -80,28 +75,17 @@ func (p *Plan) number(name string) int {
 
 func (p *Plan) major() int { return p.number("server_version_num") / 10000 }
 
-// splitList splits the value of a parameter such as listen_addresses.
-func splitList(text string) (items []string) {
-	for item := range strings.SplitSeq(text, ",") {
-		item = strings.Trim(item, ` "`)
-		if item != "" {
-			items = append(items, item)
-		}
-	}
-	return items
-}
-
 // Inspect plans the conversion of the running server, and completes the journal without saving it. It
 // changes nothing, and returns all obstacles at once.
-func (j *Journal) Inspect(ctx context.Context, request Request) (_ *Plan, err error) {
+func (c *Conversion) Inspect(ctx context.Context, request Request) (_ *Plan, err error) {
 	p := &Plan{Request: request, parameters: map[string]string{}}
-	if j.DataDir, err = findServer(cmp.Or(j.place.DataDir, j.DataDir)); err != nil {
+	if c.DataDir, err = findServer(cmp.Or(c.Place.DataDir, c.DataDir)); err != nil {
 		return nil, err
 	}
-	if err := j.query(ctx, superuser, serverQuery, &p.server); err != nil {
+	if err := c.login(handover.Superuser).Query(ctx, serverQuery, &p.server); err != nil {
 		return nil, err
 	}
-	if j.Service, err = findService(ctx, j.place, p.Cluster.Name, p.server); err != nil {
+	if c.Service, err = findService(ctx, c.Place, p.Cluster.Name, p.server); err != nil {
 		return nil, err
 	}
 	if p.Standby {
@@ -111,38 +95,35 @@ func (j *Journal) Inspect(ctx context.Context, request Request) (_ *Plan, err er
 	for _, node := range p.Cluster.Nodes {
 		nodes = append(nodes, node.Name)
 	}
-	j.StateDir = j.DataDir + ".pghad"
-	j.Slots = slotsOf(nodes)
+	c.StateDir = c.DataDir + ".pghad"
+	c.Slots = handover.SlotsOf(nodes)
 	// Once the nodes' files name a role, a repeated command must use the same one.
-	if j.Role == "" || j.Phase == Configuring {
-		j.Role = p.chooseRole()
+	if c.Role == "" || c.Phase == handover.Configuring {
+		c.Role = p.chooseRole()
 	}
-	p.noticed.addf("PostgreSQL %d in %s restarts once, which ends all sessions. It then runs under %s, as node %s.", p.major(), j.DataDir, agentUnit, p.Self.Name)
-	p.noticed.addf("Once a replica has joined, commits wait for a replica (synchronous_standby_names).")
-	p.lacking.addf("Clients and jobs that know only this host do not follow a failover; see %s/applications.md.", manual)
-	p.other.addf("pghad creates the roles %s and %s, with access rules for the other nodes. It uses the replication slots %s.",
-		j.Role, certs.WitnessName, listOf(j.Slots))
-	p.other.addf("The node keeps its state in %s, and the socket of its guard in %[1]s/guard.", j.StateDir)
-	p.set("postgres.replication.user", j.Role)
+	p.noticed.Addf("PostgreSQL %d in %s restarts once, which ends all sessions. It then runs under %s, as node %s.", p.major(), c.DataDir, handover.AgentUnit, p.Self.Name)
+	p.noticed.Addf("Once a replica has joined, commits wait for a replica (synchronous_standby_names).")
+	p.lacking.Addf("Clients and jobs that know only this host do not follow a failover; see %s/applications.md.", manual)
+	p.other.Addf("pghad creates the roles %s and %s, with access rules for the other nodes. It uses the replication slots %s.",
+		c.Role, certs.WitnessName, handover.ListOf(c.Slots))
+	p.other.Addf("The node keeps its state in %s, and the socket of its guard in %[1]s/guard.", c.StateDir)
+	p.set("postgres.replication.user", c.Role)
 	if err := p.planListen(ctx); err != nil {
 		return nil, err
 	}
 	p.planAddresses()
 	p.planReplication(nodes)
 	p.planCertificate()
-	p.planLog(j.DataDir)
-	p.checkFormerNode(j)
+	p.planLog(c.DataDir)
+	p.checkFormerNode(c)
 	// These steps are independent, and the operator should learn about all obstacles in one run.
 	errAccess := p.planAccess()
 	errParameters := p.planParameters()
-	errFiles := p.planFiles(j)
-	errNeeds := p.findNeeds(ctx, j)
-	errUnits := p.planUnits(ctx, j)
+	errFiles := p.planFiles(c)
+	errNeeds := p.findNeeds(ctx, c)
+	errUnits := p.planUnits(ctx, c)
 	return p, errors.Join(append(p.problems, errAccess, errParameters, errFiles, errNeeds, errUnits)...)
 }
-
-// rolePrefix starts the name of a converted cluster's replication role.
-const rolePrefix = "pghad_replicator"
 
 // chooseRole returns a name that no client uses, because pghad sets the password of its replication
 // role. The roles of an earlier cluster are used again.
@@ -150,7 +131,7 @@ func (p *Plan) chooseRole() string {
 	if p.Passwords[certs.WitnessName] { // pghad never gives that role a password.
 		p.refusef("pghad reserves the role name %s; rename or drop that role", certs.WitnessName)
 	}
-	for name := rolePrefix; ; name += "_" {
+	for name := handover.RolePrefix; ; name += "_" {
 		if _, taken := p.Passwords[name]; !taken || slices.Contains(p.Locked, name) {
 			return name
 		}
@@ -159,9 +140,9 @@ func (p *Plan) chooseRole() string {
 
 // checkFormerNode verifies that a server that has left a cluster can start without the files of that
 // cluster's node. They are renamed, and a failed conversion would restart the old service.
-func (p *Plan) checkFormerNode(j *Journal) {
+func (p *Plan) checkFormerNode(c *Conversion) {
 	for _, name := range slices.Sorted(maps.Keys(p.Settings)) {
-		if value := p.Settings[name]; strings.HasPrefix(value, j.place.Dir()+"/") {
+		if value := p.Settings[name]; strings.HasPrefix(value, c.Place.Dir()+"/") {
 			p.refusef("%s names %s, which the conversion replaces; copy the file to another directory, change the setting, and reload", name, value)
 		}
 	}
@@ -169,7 +150,7 @@ func (p *Plan) checkFormerNode(j *Journal) {
 
 // planListen keeps the addresses that the server listens on, and adds the node's address.
 func (p *Plan) planListen(ctx context.Context) error {
-	listen := splitList(p.Settings["listen_addresses"])
+	listen := handover.SplitList(p.Settings["listen_addresses"])
 	p.Existing.Listen = listen
 	wildcard := "0.0.0.0"
 	if strings.Contains(p.Self.Address, ":") {
@@ -194,7 +175,7 @@ func (p *Plan) planListen(ctx context.Context) error {
 		p.reach = before
 	}
 	p.Existing.Listen = append(p.Existing.Listen, p.Self.Address)
-	p.noticed.addf("listen_addresses also includes %s, for the other nodes.", p.Self.Address)
+	p.noticed.Addf("listen_addresses also includes %s, for the other nodes.", p.Self.Address)
 	return nil
 }
 
@@ -203,22 +184,22 @@ func (p *Plan) planAddresses() {
 	onEveryNode := []string{"*", "0.0.0.0", "::", "localhost", "127.0.0.1", "::1", p.Self.Address}
 	for _, address := range p.Existing.Listen {
 		if !slices.Contains(onEveryNode, address) {
-			p.lacking.addf("Only this host listens on %s. Give the other nodes such an address with postgres.listen.", address)
+			p.lacking.Addf("Only this host listens on %s. Give the other nodes such an address with postgres.listen.", address)
 		}
 	}
 	if p.Cluster.Store.Type == config.StoreEmbedded {
-		p.other.addf("Each host also listens on the ports 8008 (REST API), 2379 and 2380 (embedded etcd).")
+		p.other.Addf("Each host also listens on the ports 8008 (REST API), 2379 and 2380 (embedded etcd).")
 	} else {
-		p.other.addf("Each host also listens on port 8008 (REST API).")
+		p.other.Addf("Each host also listens on port 8008 (REST API).")
 	}
-	sockets := splitList(p.Settings["unix_socket_directories"])
+	sockets := handover.SplitList(p.Settings["unix_socket_directories"])
 	if len(sockets) == 0 || !filepath.IsAbs(sockets[0]) {
 		p.refusef("unix_socket_directories must start with an absolute path; change it, and restart the server")
 		return
 	}
 	for _, name := range []string{"listen_addresses", "unix_socket_directories"} {
 		if strings.Contains(p.Settings[name], " ") {
-			p.other.addf("%s is written without spaces.", name)
+			p.other.Addf("%s is written without spaces.", name)
 		}
 	}
 	p.Cluster.Inherited.SocketDir = sockets[0]
@@ -235,13 +216,13 @@ func (p *Plan) planReplication(nodes []string) {
 		if slices.Contains(nodes, name) {
 			p.refusef("the standby at %s has the application_name %q, which belongs to node %s; rename one of them", sender.Address, sender.Name, name)
 		}
-		p.lacking.addf("%q at %s streams only from this host. pghad does not manage it, and commits do not wait for it.", sender.Name, sender.Address)
+		p.lacking.Addf("%q at %s streams only from this host. pghad does not manage it, and commits do not wait for it.", sender.Name, sender.Address)
 	}
 	for _, slot := range slices.Sorted(maps.Keys(p.Slots)) {
 		if strings.HasPrefix(slot, record.SlotPrefix) {
 			p.refusef("the replication slot %s has a name that pghad reserves; replace or drop it", slot)
 		}
-		p.lacking.addf("The replication slot %s exists only on this host; see postgres.slots and %s/logical.md.", slot, manual)
+		p.lacking.Addf("The replication slot %s exists only on this host; see postgres.slots and %s/logical.md.", slot, manual)
 	}
 	p.planSenderLimits(len(nodes))
 }
@@ -266,3 +247,6 @@ func (p *Plan) planSenderLimits(nodes int) {
 		p.refusef("max_wal_senders must be at least %d; raise it on the existing standbys first, and then on this server", needed)
 	}
 }
+
+// manual is the directory of the packaged documentation.
+const manual = "/usr/share/doc/pghad/docs"

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/app/handover"
 )
 
 func TestCloneObstacles(t *testing.T) {
@@ -44,8 +46,8 @@ func TestRehearsalGetsNoSecrets(t *testing.T) {
 func TestOnlyALockedRoleIsUsedAgain(t *testing.T) {
 	t.Parallel()
 	p := &Plan{}
-	p.Passwords = map[string]bool{rolePrefix: true}
-	require.Equal(t, rolePrefix+"_", p.chooseRole())
-	p.Locked = []string{rolePrefix}
-	require.Equal(t, rolePrefix, p.chooseRole())
+	p.Passwords = map[string]bool{handover.RolePrefix: true}
+	require.Equal(t, handover.RolePrefix+"_", p.chooseRole())
+	p.Locked = []string{handover.RolePrefix}
+	require.Equal(t, handover.RolePrefix, p.chooseRole())
 }

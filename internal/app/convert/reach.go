@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
@@ -127,11 +128,11 @@ func (p *Plan) withoutDormant(rules []conf.Rule) (kept []conf.Rule) {
 			continue
 		}
 		if p.Settings["ssl"] == "off" && host.Type == "hostssl" {
-			p.noticed.addf("The rule %q is removed, because it has had no effect without TLS.", host)
+			p.noticed.Addf("The rule %q is removed, because it has had no effect without TLS.", host)
 			continue
 		}
 		if p.Settings["ssl"] == "off" && host.Type == "hostnossl" {
-			p.other.addf("The rule %q gets the type host, so that clients cannot evade it with TLS.", host)
+			p.other.Addf("The rule %q gets the type host, so that clients cannot evade it with TLS.", host)
 			host.Type = "host"
 		}
 		kept = append(kept, p.withinReach(host)...)
@@ -149,7 +150,7 @@ func (p *Plan) withinReach(rule conf.HostRule) (limited []conf.Rule) {
 	if len(p.reach.external) > 0 {
 		p.refusef("the rule %q would admit hosts that cannot reach %s, once the server also listens on %s; limit the rule to the networks "+
 			"that are attached to the old address, or add the new address to listen_addresses and restart the server",
-			rule, listOf(p.reach.external), p.Self.Address)
+			rule, handover.ListOf(p.reach.external), p.Self.Address)
 		return nil
 	}
 	for _, network := range p.reach.loopbackPart(rule) {
@@ -158,9 +159,9 @@ func (p *Plan) withinReach(rule conf.HostRule) (limited []conf.Rule) {
 		limited = append(limited, narrow.Rule())
 	}
 	if len(limited) == 0 {
-		p.noticed.addf("The rule %q is removed, because its clients could not reach the server. Admit applications with --clients.", rule)
+		p.noticed.Addf("The rule %q is removed, because its clients could not reach the server. Admit applications with --clients.", rule)
 	} else {
-		p.noticed.addf("The rule %q is limited to loopback addresses, because other hosts could not reach the server. Admit applications with --clients.", rule)
+		p.noticed.Addf("The rule %q is limited to loopback addresses, because other hosts could not reach the server. Admit applications with --clients.", rule)
 	}
 	return limited
 }

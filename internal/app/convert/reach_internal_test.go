@@ -7,6 +7,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
@@ -41,7 +42,7 @@ func TestLocalServerStaysLocal(t *testing.T) {
 		rules := conf.SplitRules("host all all " + address + " trust")
 		p := planFor(t, "127.0.0.1")
 		p.reach.loopbackNames = map[netip.Prefix]string{loopback[0]: "db1.example.org"}
-		require.Equal(t, want, linesOf(p.withoutDormant(rules)), address)
+		require.Equal(t, want, handover.LinesOf(p.withoutDormant(rules)), address)
 		require.Empty(t, p.problems)
 
 		require.Empty(t, planFor(t, "").withoutDormant(rules), address)
@@ -80,7 +81,7 @@ func TestTLSAdmitsNobodyNew(t *testing.T) {
 	p := planFor(t, "*")
 	require.Equal(t, rules, p.withoutDormant(rules))
 	p.Settings["ssl"] = "off"
-	require.Equal(t, []string{"host all bob all reject", rules[2].String()}, linesOf(p.withoutDormant(rules)))
+	require.Equal(t, []string{"host all bob all reject", rules[2].String()}, handover.LinesOf(p.withoutDormant(rules)))
 
 	p = planFor(t, "127.0.0.1")
 	p.withoutDormant(rules)

@@ -1,43 +1,19 @@
 package convert
 
 import (
-	"cmp"
-	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"strconv"
 	"strings"
 
-	"github.com/jackc/pgx/v5/pgconn"
-
-	"github.com/pghad/pghad/internal/pgquote"
-	"github.com/pghad/pghad/internal/postgres/client"
-	"github.com/pghad/pghad/internal/postgres/datadir"
-	"github.com/pghad/pghad/internal/postgres/process"
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/procfs"
 )
-
-// superuser is the name of the role and of the database that every node of pghad init uses.
-const superuser = "postgres"
-
-// runningServer returns the postmaster.pid of the server that is running on a data directory. It
-// returns false if there is none, or if the server has not finished writing that file.
-func runningServer(dataDir string) (datadir.PidFile, bool) {
-	file, err := datadir.ReadPidFile(dataDir)
-	if err != nil || file.Status == "" {
-		return file, false
-	}
-	// An error counts as running: a process with another group exists, but cannot be inspected.
-	pid, err := process.Running(dataDir)
-	return file, pid != 0 || err != nil
-}
 
 // findServer returns the data directory of the only running server, or verifies the given one.
 func findServer(dataDir string) (string, error) {
 	if dataDir != "" {
-		if file, running := runningServer(dataDir); running {
+		if file, running := handover.RunningServer(dataDir); running {
 			return file.DataDir, nil
 		}
 	}
@@ -59,62 +35,11 @@ func runningDataDirs() (dirs []string) {
 		if err != nil {
 			continue // The process belongs to another user.
 		}
-		if file, running := runningServer(dir); running && file.PID == process.PID {
+		if file, running := handover.RunningServer(dir); running && file.PID == process.PID {
 			dirs = append(dirs, file.DataDir)
 		}
 	}
 	return dirs
-}
-
-// connect logs in on the server's socket, as sudo -u postgres psql would.
-func (j *Journal) connect(ctx context.Context, database string) (*pgconn.PgConn, error) {
-	file, running := runningServer(j.DataDir)
-	if !running {
-		return nil, errors.New("PostgreSQL is not running in " + j.DataDir)
-	}
-	conninfo := []string{
-		"host=" + pgquote.Conninfo(file.SocketDir),
-		"port=" + strconv.Itoa(file.Port),
-		"user=" + pgquote.Conninfo(cmp.Or(j.Superuser, superuser)),
-		"dbname=" + pgquote.Conninfo(database),
-		"passfile=" + pgquote.Conninfo(os.Getenv("HOME")+"/.pgpass"),
-		"connect_timeout=30",
-		"search_path=pg_catalog", // The owner of a database must not redefine what the superuser calls.
-		"statement_timeout=5min",
-	}
-	conn, err := pgconn.Connect(ctx, strings.Join(conninfo, " "))
-	if err != nil {
-		return nil, fmt.Errorf("%w; make sure that sudo -u postgres psql works without a password prompt", err)
-	}
-	return conn, nil
-}
-
-// query decodes the JSON value that a statement returns.
-func (j *Journal) query(ctx context.Context, database, statement string, result any) error {
-	conn, err := j.connect(ctx, database)
-	if err != nil {
-		return err
-	}
-	defer conn.Close(ctx) //nolint:errcheck // nothing was written
-	rows, err := client.Query(ctx, conn, statement)
-	if err == nil {
-		err = json.Unmarshal([]byte(rows[0][0]), result)
-	}
-	if err != nil {
-		return fmt.Errorf("could not inspect the database %s: %w", database, err)
-	}
-	return nil
-}
-
-// execute runs statements as the superuser.
-func (j *Journal) execute(ctx context.Context, statements string) error {
-	conn, err := j.connect(ctx, cmp.Or(j.Database, superuser))
-	if err != nil {
-		return err
-	}
-	defer conn.Close(ctx) //nolint:errcheck // the result is known
-	_, err = client.Query(ctx, conn, statements)
-	return err
 }
 
 // server is the result of serverQuery.

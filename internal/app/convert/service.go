@@ -108,25 +108,3 @@ func (s server) command(pid int) []string {
 	command = append(command, procfs.Arguments(pid)[1:]...)
 	return append(command, "-D", s.Settings["data_directory"], "--config-file="+s.Settings["config_file"])
 }
-
-// ordinaryVariable matches the variables that systemd, the shell, PostgreSQL's tools and pghad set.
-var ordinaryVariable = regexp.MustCompile(`^(PATH|HOME|USER|LOGNAME|SHELL|SHLVL|_|(OLD)?PWD|LANG\w*|LC_\w+|INVOCATION_ID|JOURNAL_STREAM|NOTIFY_SOCKET|PIDFILE|` +
-	`(SYSTEMD|WATCHDOG|MEMORY_PRESSURE|PG|PGHAD)_\w+|\w+_DIRECTORY|PG(DATA|PORT|SYSCONFDIR|LOCALEDIR|APPNAME)|GO[A-Z]+)$`)
-
-// serverEnvironment returns the environment of a running server, as NAME=VALUE.
-func serverEnvironment(dataDir string) []string {
-	pid, _ := process.Running(dataDir) // The callers have checked that.
-	text, _ := os.ReadFile(procfs.Path(pid, "environ"))
-	return strings.Split(string(text), "\x00")
-}
-
-// serviceVariables returns the variables that an operator has set for a server, as NAME='VALUE'.
-func serviceVariables(dataDir string) (variables []string) {
-	for _, entry := range serverEnvironment(dataDir) {
-		name, value, valid := strings.Cut(entry, "=")
-		if valid && !ordinaryVariable.MatchString(name) {
-			variables = append(variables, name+"='"+strings.ReplaceAll(value, "'", "''")+"'")
-		}
-	}
-	return variables
-}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/process"
@@ -20,61 +21,61 @@ import (
 
 // planUnits finds the units that would start the server, those that depend on them, and the limits
 // that the agent's unit must take over.
-func (p *Plan) planUnits(ctx context.Context, j *Journal) error {
-	all, err := j.place.ServicesFor(ctx, j.DataDir, j.Service.Unit)
+func (p *Plan) planUnits(ctx context.Context, c *Conversion) error {
+	all, err := c.Place.ServicesFor(ctx, c.DataDir, c.Service.Unit)
 	if err != nil {
 		return err
 	}
-	j.Others = slices.DeleteFunc(all, func(s setup.Service) bool { return s.Unit == j.Service.Unit })
-	for _, s := range j.standIns() {
-		p.noticed.addf("%s no longer starts or stops PostgreSQL, and is shown as active whatever the server does. "+
+	c.Others = slices.DeleteFunc(all, func(s setup.Service) bool { return s.Unit == c.Service.Unit })
+	for _, s := range c.standIns() {
+		p.noticed.Addf("%s no longer starts or stops PostgreSQL, and is shown as active whatever the server does. "+
 			"Use pghad restart, and monitor pghad list or the metrics instead.", s.Unit)
 	}
 
-	unclear, err := j.place.UnclearUnits(ctx)
+	unclear, err := c.Place.UnclearUnits(ctx)
 	if err != nil {
 		return err
 	}
 	for _, unit := range unclear {
-		if unit != j.Service.Unit {
-			p.noticed.addf(setup.UnclearUnitWarning+".", unit, j.DataDir)
+		if unit != c.Service.Unit {
+			p.noticed.Addf(setup.UnclearUnitWarning+".", unit, c.DataDir)
 		}
 	}
 
 	p.needs.Limits = setup.Limits{}
-	if j.startedByHand() {
-		p.noticed.addf("Do not start the server with pg_ctl again, and remove that command from any cron job. It could start a second primary.")
+	if c.startedByHand() {
+		p.noticed.Addf("Do not start the server with pg_ctl again, and remove that command from any cron job. It could start a second primary.")
 	} else {
-		if j.Service.Dependents, err = j.place.Dependents(ctx, j.Service.Unit); err != nil {
+		if c.Service.Dependents, err = c.Place.Dependents(ctx, c.Service.Unit); err != nil {
 			return err
 		}
-		if err := p.planLimits(ctx, j); err != nil {
+		if err := p.planLimits(ctx, c); err != nil {
 			return err
 		}
 	}
-	if dependents := j.Service.Dependents; len(dependents) > 0 {
-		p.noticed.addf("These units depend on %s, and keep running: %s. At boot, they start once this node is running.", j.Service.Unit, listOf(dependents))
-		p.lacking.addf("While this host is a replica, its server accepts no writes from %s.", listOf(dependents))
+	if dependents := c.Service.Dependents; len(dependents) > 0 {
+		p.noticed.Addf("These units depend on %s, and keep running: %s. At boot, they start once this node is running.", c.Service.Unit, handover.ListOf(dependents))
+		p.lacking.Addf("While this host is a replica, its server accepts no writes from %s.", handover.ListOf(dependents))
 	}
 	for _, dir := range slices.Sorted(maps.Keys(p.Space)) {
 		p.needs.Limits.RequireMount(dir)
 	}
-	if wal := walVolume(j.DataDir); wal != "" {
+	if wal := walVolume(c.DataDir); wal != "" {
 		p.needs.Limits.RequireMount(wal)
-		p.lacking.addf("Only this host has its WAL in %s. The replicas keep theirs in the data directory.", wal)
+		p.lacking.Addf("Only this host has its WAL in %s. The replicas keep theirs in the data directory.", wal)
 	}
-	p.other.addf("%s is enabled. At boot, it waits for network-online.target. It also gets these directives: %s.", agentUnit, p.needs.Limits)
+	p.other.Addf("%s is enabled. At boot, it waits for network-online.target. It also gets these directives: %s.", handover.AgentUnit, p.needs.Limits)
 	return nil
 }
 
-func (p *Plan) planLimits(ctx context.Context, j *Journal) error {
-	limits, others, err := j.place.LimitsOf(ctx, j.Service.Unit)
+func (p *Plan) planLimits(ctx context.Context, c *Conversion) error {
+	limits, others, err := c.Place.LimitsOf(ctx, c.Service.Unit)
 	if err != nil {
 		return err
 	}
 	p.needs.Limits = limits
 	if len(others) > 0 {
-		p.other.addf("These directives of %s no longer apply: %s. Add those that you need with systemctl edit pghad.", j.Service.Unit, strings.Join(others, ", "))
+		p.other.Addf("These directives of %s no longer apply: %s. Add those that you need with systemctl edit pghad.", c.Service.Unit, strings.Join(others, ", "))
 	}
 	return nil
 }
@@ -102,12 +103,12 @@ func (p *Plan) planLog(dataDir string) {
 	switch {
 	case p.Settings["logging_collector"] == "on":
 		p.Log = ""
-		p.other.addf("The log stays in %s. Errors during a start go to %s.", p.inDataDir(p.Settings["log_directory"]), setup.DefaultLog(dataDir))
+		p.other.Addf("The log stays in %s. Errors during a start go to %s.", p.inDataDir(p.Settings["log_directory"]), setup.DefaultLog(dataDir))
 	case p.Log != "":
-		p.other.addf("The log stays in %s.", p.Log)
-		p.lacking.addf("The other nodes log to %s, which only the user postgres can read. To change that, set postgres.log there.", setup.DefaultLog(dataDir))
+		p.other.Addf("The log stays in %s.", p.Log)
+		p.lacking.Addf("The other nodes log to %s, which only the user postgres can read. To change that, set postgres.log there.", setup.DefaultLog(dataDir))
 	default:
-		p.noticed.addf("The log moves to %s, and is no longer in the journal or another file. Only the user postgres can read it, "+
+		p.noticed.Addf("The log moves to %s, and is no longer in the journal or another file. Only the user postgres can read it, "+
 			"and logrotate keeps 14 days. To change that, set postgres.log.", setup.DefaultLog(dataDir))
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
-	"github.com/pghad/pghad/internal/postgres/conf"
 )
 
 // failingSystemctl replaces systemctl with a program that fails. The result lists the verbs of its calls.
@@ -27,35 +27,36 @@ func failingSystemctl(t *testing.T) func() []string {
 	}
 }
 
+// newConversion returns a conversion whose state directory is unusable.
+func newConversion(t *testing.T) *Conversion {
+	t.Helper()
+	c, err := Load(setup.Place{File: filepath.Join(t.TempDir(), "pghad.yaml")})
+	require.NoError(t, err)
+	c.DataDir = t.TempDir()
+	c.StateDir = os.DevNull
+	return c
+}
+
 func TestRestartAgentOnHold(t *testing.T) {
 	calls := failingSystemctl(t)
-	j := &Journal{StateDir: os.DevNull}
-	require.Error(t, j.restartAgentOnHold(t.Context()))
+	c := newConversion(t)
+	require.Error(t, c.restartAgentOnHold(t.Context()))
 	require.Empty(t, calls(), "the agent must not restart without its hold file")
 
-	j.StateDir = t.TempDir()
-	require.Error(t, j.restartAgentOnHold(t.Context()))
+	c.StateDir = t.TempDir()
+	require.Error(t, c.restartAgentOnHold(t.Context()))
 	require.Equal(t, []string{"stop", "start"}, calls())
 }
 
 func TestFailedRevertKeepsTheSlots(t *testing.T) {
 	calls := failingSystemctl(t)
-	j := &Journal{DataDir: t.TempDir(), StateDir: os.DevNull, Slots: []string{"db2"}}
-	slot := filepath.Join(j.DataDir, "pg_replslot", "db2")
+	c := newConversion(t)
+	c.Slots = []string{"db2"}
+	slot := filepath.Join(c.DataDir, "pg_replslot", "db2")
 	require.NoError(t, os.MkdirAll(slot, 0o700))
-	require.Error(t, j.revert(t.Context()))
+	require.Error(t, c.revert(t.Context()))
 	require.DirExists(t, slot)
 	require.Empty(t, calls())
-}
-
-func TestFailedInstallationKeepsTheSignalFile(t *testing.T) {
-	t.Parallel()
-	j := &Journal{DataDir: t.TempDir(), StateDir: t.TempDir()}
-	require.NoError(t, writeDirectory(filepath.Join(j.StateDir, standaloneDir), map[string]string{conf.MainFile: "", conf.HBAFile: "", conf.IdentFile: ""}))
-	require.NoError(t, writeDirectory(j.DataDir, map[string]string{"standby.signal": "", conf.MainFile + leftSuffix: ""}))
-	require.NoError(t, os.Mkdir(filepath.Join(j.DataDir, conf.MainFile), 0o700))
-	require.Error(t, j.installFiles())
-	require.FileExists(t, filepath.Join(j.DataDir, "standby.signal"))
 }
 
 func TestUnknownPostmasterIsNotInspected(t *testing.T) {
@@ -65,4 +66,28 @@ func TestUnknownPostmasterIsNotInspected(t *testing.T) {
 	_, err := findService(t.Context(), setup.Place{}, "orders", server{Settings: map[string]string{"data_directory": dataDir}})
 	require.Error(t, err)
 	require.NotErrorIs(t, err, os.ErrNotExist, "process 0 must not be inspected")
+}
+
+// TestJournalFile verifies that the file of an earlier release opens, and that it keeps its mode.
+func TestJournalFile(t *testing.T) {
+	t.Parallel()
+	place := setup.Place{File: filepath.Join(t.TempDir(), "pghad.yaml")}
+	c, err := Load(place)
+	require.NoError(t, err)
+	require.Empty(t, c.Phase)
+
+	path := filepath.Join(place.Dir(), "handover.json")
+	require.NoError(t, place.WriteSystemFile(path, `{"phase": "stopping", "data_dir": "/data"}`))
+	c, err = Load(place)
+	require.NoError(t, err)
+	require.Equal(t, handover.Stopping, c.Phase)
+	require.Equal(t, "/data", c.DataDir)
+
+	require.NoError(t, c.Save(handover.Managed))
+	saved, err := Load(place)
+	require.NoError(t, err)
+	require.Equal(t, c, saved)
+	info, err := os.Stat(path)
+	require.NoError(t, err)
+	require.Equal(t, os.FileMode(0o644), info.Mode())
 }

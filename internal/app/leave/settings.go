@@ -1,4 +1,4 @@
-package convert
+package leave
 
 import (
 	"maps"
@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -28,26 +29,26 @@ var irreversible = []string{
 var issuerParameters = []string{"ssl_ca_file", "ssl_crl_file", "ssl_crl_dir"}
 
 // currentSettings returns what the server's files would contain if nothing were reversed.
-func (d *departure) currentSettings() (map[string]string, error) {
-	files, err := pgctl.Inspect(d.controller).Standalone(nil)
+func (p *planner) currentSettings() (map[string]string, error) {
+	files, err := pgctl.Inspect(p.controller).Standalone(nil)
 	return conf.SettingsIn(files[conf.MainFile]), err
 }
 
 // earlierSettings returns what the server's own files set. The conversion has copied those settings to
 // the data directory, where the user may have changed them.
-func (d *departure) earlierSettings() (map[string]string, error) {
-	expanded, err := conf.ReadExpanded(filepath.Join(d.DataDir, conf.MainFile))
+func (p *planner) earlierSettings() (map[string]string, error) {
+	expanded, err := conf.ReadExpanded(filepath.Join(p.DataDir, conf.MainFile))
 	if err != nil {
 		return nil, err
 	}
 	earlier := conf.SettingsIn(expanded.Text)
-	if d.Origin == nil || d.Origin.Major != d.major {
+	if p.Origin == nil || p.Origin.Major != p.major {
 		return earlier, nil
 	}
 	// pghad has removed some settings from the file of ALTER SYSTEM.
-	altered, err := host.ReadIfExists(filepath.Join(d.StateDir, originalsDir, conf.AutoFile))
+	altered, err := host.ReadIfExists(filepath.Join(p.StateDir, handover.OriginalsDir, conf.AutoFile))
 	for name, value := range conf.SettingsIn(altered) {
-		if slices.Contains(d.Origin.Altered, name) {
+		if slices.Contains(p.Origin.Altered, name) {
 			earlier[name] = value
 		}
 	}
@@ -55,17 +56,17 @@ func (d *departure) earlierSettings() (map[string]string, error) {
 }
 
 // wantedSettings returns the settings of the plain server, apart from the locations of its files.
-func (d *departure) wantedSettings() (map[string]string, error) {
-	wanted, err := d.currentSettings()
+func (p *planner) wantedSettings() (map[string]string, error) {
+	wanted, err := p.currentSettings()
 	if err != nil {
 		return nil, err
 	}
-	if d.converted {
-		earlier, err := d.earlierSettings()
+	if p.converted {
+		earlier, err := p.earlierSettings()
 		if err != nil {
 			return nil, err
 		}
-		wanted = d.reverseSettings(wanted, earlier)
+		wanted = p.reverseSettings(wanted, earlier)
 	}
 	maps.DeleteFunc(wanted, func(name, _ string) bool { return conf.IsLocation(name) })
 	return wanted, nil
@@ -73,12 +74,12 @@ func (d *departure) wantedSettings() (map[string]string, error) {
 
 // reverseSettings returns the earlier settings, with the user's changes and with those of the current
 // settings that cannot be reversed.
-func (d *departure) reverseSettings(current, earlier map[string]string) map[string]string {
+func (p *planner) reverseSettings(current, earlier map[string]string) map[string]string {
 	wanted := maps.Clone(earlier)
-	for name, value := range d.controller.Parameters {
+	for name, value := range p.controller.Parameters {
 		wanted[strings.ToLower(name)] = value
 	}
-	kept := slices.AppendSeq(slices.Clone(irreversible), maps.Keys(d.controller.Defaults))
+	kept := slices.AppendSeq(slices.Clone(irreversible), maps.Keys(p.controller.Defaults))
 	if earlier["archive_command"] == "" { // Archiving has started under pghad.
 		kept = append(kept, "archive_timeout")
 	}
@@ -88,11 +89,11 @@ func (d *departure) reverseSettings(current, earlier map[string]string) map[stri
 		}
 	}
 	for _, name := range []string{"listen_addresses", "unix_socket_directories"} {
-		if value, set := earlier[name]; set && slices.Equal(splitList(value), splitList(wanted[name])) {
+		if value, set := earlier[name]; set && slices.Equal(handover.SplitList(value), handover.SplitList(wanted[name])) {
 			wanted[name] = value // Only the spelling differs.
 		}
 	}
-	if d.canRestoreIssuers(current, earlier) {
+	if p.canRestoreIssuers(current, earlier) {
 		for _, name := range issuerParameters {
 			delete(wanted, name)
 			if value, set := earlier[name]; set {
@@ -104,16 +105,16 @@ func (d *departure) reverseSettings(current, earlier map[string]string) map[stri
 }
 
 // canRestoreIssuers reports whether the server can stop trusting pghad's CA.
-func (d *departure) canRestoreIssuers(current, earlier map[string]string) bool {
-	if filepath.Dir(current["ssl_ca_file"]) != d.place.Dir() { // The user has chosen another CA.
+func (p *planner) canRestoreIssuers(current, earlier map[string]string) bool {
+	if filepath.Dir(current["ssl_ca_file"]) != p.Place.Dir() { // The user has chosen another CA.
 		return false
 	}
-	if slices.ContainsFunc(conf.SplitRules(strings.Join(d.userRules(), "\n")), usesClientCertificates) {
+	if slices.ContainsFunc(conf.SplitRules(strings.Join(p.userRules(), "\n")), handover.UsesClientCertificates) {
 		return false
 	}
 	// The files may exist only on the original host, and the server does not start without them.
 	isMissing := func(name string) bool {
-		_, err := os.Stat(resolve(d.DataDir, earlier[name]))
+		_, err := os.Stat(handover.Resolve(p.DataDir, earlier[name]))
 		return earlier[name] != "" && err != nil
 	}
 	return !slices.ContainsFunc(issuerParameters, isMissing)
@@ -139,33 +140,33 @@ func differences(base, wanted, defaults map[string]string) map[string]string {
 }
 
 // planSettings lists the parameters that the departure changes, and those that it leaves changed.
-func (d *departure) planSettings(wanted map[string]string) error {
-	earlier, err := d.earlierSettings()
+func (p *planner) planSettings(wanted map[string]string) error {
+	earlier, err := p.earlierSettings()
 	if err != nil {
 		return err
 	}
-	managed, err := host.ReadIfExists(filepath.Join(d.DataDir, conf.ManagedFile))
+	managed, err := host.ReadIfExists(filepath.Join(p.DataDir, conf.ManagedFile))
 	if err != nil {
 		return err
 	}
 	running := conf.Effective(earlier, conf.SettingsIn(managed))
-	changes := differences(running, wanted, d.defaults)
+	changes := differences(running, wanted, p.defaults)
 	var reset []string
 	for _, name := range slices.Sorted(maps.Keys(changes)) {
-		if conf.SameValue(changes[name], d.defaults[name]) {
+		if conf.SameValue(changes[name], p.defaults[name]) {
 			reset = append(reset, name)
 			delete(changes, name)
 		}
 	}
 	if len(reset) > 0 {
-		d.changed.addf("These parameters return to PostgreSQL's defaults: %s.", listOf(reset))
+		p.changed.Addf("These parameters return to PostgreSQL's defaults: %s.", handover.ListOf(reset))
 	}
 	if len(changes) > 0 {
-		d.changed.addf("These parameters change: %s.", describeSettings(changes))
+		p.changed.Addf("These parameters change: %s.", describeSettings(changes))
 	}
-	d.changed.addf("The module pghad_hold, with its parameters pghad_hold.active and pghad_hold.subscriptions, is removed from shared_preload_libraries.")
-	if remaining := differences(earlier, wanted, d.defaults); len(remaining) > 0 {
-		d.remaining.addf("These parameters keep the values that you or pghad have set: %s.", describeSettings(remaining))
+	p.changed.Addf("The module pghad_hold, with its parameters pghad_hold.active and pghad_hold.subscriptions, is removed from shared_preload_libraries.")
+	if remaining := differences(earlier, wanted, p.defaults); len(remaining) > 0 {
+		p.remaining.Addf("These parameters keep the values that you or pghad have set: %s.", describeSettings(remaining))
 	}
 	return nil
 }
@@ -173,7 +174,7 @@ func (d *departure) planSettings(wanted map[string]string) error {
 func describeSettings(settings map[string]string) string {
 	var described []string
 	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		described = append(described, describeSetting(name, settings[name]))
+		described = append(described, handover.DescribeSetting(name, settings[name]))
 	}
 	return strings.Join(described, ", ")
 }

@@ -1,4 +1,4 @@
-package convert
+package leave
 
 import (
 	"errors"
@@ -19,49 +19,49 @@ import (
 // This file installs the files of the plain server, while it is stopped. Every step can be repeated.
 
 // retire keeps a file under another name, unless an earlier attempt has done so.
-func (j *Journal) retire(path string) error {
-	if _, err := os.Lstat(path + j.suffix()); err == nil {
+func (d *Departure) retire(path string) error {
+	if _, err := os.Lstat(path + d.suffix()); err == nil {
 		return nil
 	}
-	return setup.Rename(path, path+j.suffix())
+	return d.Rename(path, path+d.suffix())
 }
 
 // installFiles replaces pghad's configuration files with those that stageFiles has prepared.
-func (j *Journal) installFiles() error {
-	if err := j.retireDebianServers(); err != nil {
+func (d *Departure) installFiles() error {
+	if err := d.retireDebianServers(); err != nil {
 		return err
 	}
 	for _, name := range []string{conf.MainFile, conf.HBAFile, conf.IdentFile, conf.ManagedFile} {
-		if err := j.retire(filepath.Join(j.DataDir, name)); err != nil {
+		if err := d.retire(filepath.Join(d.DataDir, name)); err != nil {
 			return err
 		}
 	}
-	names := slices.AppendSeq([]string{conf.MainFile, conf.HBAFile, conf.IdentFile, environmentFile}, maps.Keys(j.Targets))
+	names := slices.AppendSeq([]string{conf.MainFile, conf.HBAFile, conf.IdentFile, environmentFile}, maps.Keys(d.Targets))
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if err := j.installFile(name); err != nil {
+		if err := d.installFile(name); err != nil {
 			return err
 		}
 	}
-	if err := j.installAltered(); err != nil {
+	if err := d.installAltered(); err != nil {
 		return err
 	}
 	// This comes last, so that the server cannot start as a primary with incomplete files.
-	return durable.Remove(datadir.SignalPath(j.DataDir))
+	return durable.Remove(datadir.SignalPath(d.DataDir))
 }
 
 // retireDebianServers takes Debian's other definitions of the server out of use, and keeps other
 // servers from taking its port at boot.
-func (j *Journal) retireDebianServers() error {
-	own, samePort := setup.DebianServices(j.DataDir, j.Port)
+func (d *Departure) retireDebianServers() error {
+	own, samePort := d.Host.DebianServices(d.DataDir, d.Port)
 	// After an upgrade, Debian's tools still associate the data with the old version, and would delete it
 	// together with that package.
 	for _, s := range own {
 		file := filepath.Join(s.DebianDir, conf.MainFile)
-		if file == j.ConfigFile() {
+		if file == d.ConfigFile() {
 			continue
 		}
-		if err := j.retire(file); err != nil {
+		if err := d.retire(file); err != nil {
 			return err
 		}
 	}
@@ -69,7 +69,7 @@ func (j *Journal) retireDebianServers() error {
 		if s.Mode != "auto" {
 			continue
 		}
-		if err := j.place.SetStartMode(s, "manual"); err != nil {
+		if err := d.Host.SetStartMode(s, "manual"); err != nil {
 			return err
 		}
 	}
@@ -77,11 +77,12 @@ func (j *Journal) retireDebianServers() error {
 }
 
 // installFile copies one file from standaloneDir, and keeps a copy of the content that it replaces.
-func (j *Journal) installFile(name string) error {
-	if slices.Contains(j.Untouched, name) {
-		return j.Origin.restoreLink(name)
+func (d *Departure) installFile(name string) error {
+	defer d.Effects.Begin("install " + name)()
+	if slices.Contains(d.Untouched, name) {
+		return d.Origin.RestoreLink(name)
 	}
-	staged, err := os.ReadFile(filepath.Join(j.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
+	staged, err := os.ReadFile(filepath.Join(d.StateDir, standaloneDir, name)) //nolint:gosec // see stageFiles
 	if name == environmentFile && errors.Is(err, fs.ErrNotExist) {
 		return nil // The server needs no variables.
 	}
@@ -89,26 +90,26 @@ func (j *Journal) installFile(name string) error {
 		return err
 	}
 	text := string(staged)
-	path := j.target(name)
+	path := d.target(name)
 	// If possible, an existing file keeps its mode and any link to it.
-	if j.rewrite(path, text) == nil {
+	if d.rewrite(path, text) == nil {
 		return nil
 	}
-	if err := j.retire(path); err != nil {
+	if err := d.retire(path); err != nil {
 		return err
 	}
-	return j.place.WriteServerFile(path, text, j.modeOf(name))
+	return d.Place.WriteServerFile(path, text, d.modeOf(name))
 }
 
 // rewrite changes an existing file. It first saves the old content, unless an earlier attempt has done so.
-func (j *Journal) rewrite(path, text string) error {
+func (d *Departure) rewrite(path, text string) error {
 	content, err := os.ReadFile(path) //nolint:gosec // one of the server's files
 	if err != nil {
 		return err
 	}
 	old := setup.WithoutNotice(string(content))
-	if _, err := os.Lstat(path + j.suffix()); err != nil && old != text {
-		if err := durable.WriteFile(path+j.suffix(), []byte(old)); err != nil {
+	if _, err := os.Lstat(path + d.suffix()); err != nil && old != text {
+		if err := durable.WriteFile(path+d.suffix(), []byte(old)); err != nil {
 			return err
 		}
 	}
@@ -117,23 +118,24 @@ func (j *Journal) rewrite(path, text string) error {
 
 // installAltered adds settings to postgresql.auto.conf. They come first, so that the user's own remain
 // in effect.
-func (j *Journal) installAltered() error {
-	added, err := host.ReadIfExists(filepath.Join(j.StateDir, standaloneDir, alteredFile))
+func (d *Departure) installAltered() error {
+	defer d.Effects.Begin("install " + alteredFile)()
+	added, err := host.ReadIfExists(filepath.Join(d.StateDir, standaloneDir, alteredFile))
 	if err != nil || added == "" {
 		return err
 	}
-	path := filepath.Join(j.DataDir, conf.AutoFile)
+	path := filepath.Join(d.DataDir, conf.AutoFile)
 	text, err := host.ReadIfExists(path)
 	if err != nil || strings.HasPrefix(text, added) {
 		return err
 	}
-	return j.place.WriteServerFile(path, added+text, j.modeOf(conf.AutoFile))
+	return d.Place.WriteServerFile(path, added+text, d.modeOf(conf.AutoFile))
 }
 
 // modeOf returns the mode of a new file.
-func (j *Journal) modeOf(name string) fs.FileMode {
-	inDataDir := name == conf.AutoFile || filepath.Dir(j.target(name)) == j.DataDir
-	info, err := os.Stat(j.DataDir)
+func (d *Departure) modeOf(name string) fs.FileMode {
+	inDataDir := name == conf.AutoFile || filepath.Dir(d.target(name)) == d.DataDir
+	info, err := os.Stat(d.DataDir)
 	switch {
 	case filepath.Ext(name) == ".key": // PostgreSQL requires this mode.
 		return 0o600

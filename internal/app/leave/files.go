@@ -1,4 +1,4 @@
-package convert
+package leave
 
 import (
 	"cmp"
@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
@@ -36,88 +37,88 @@ const (
 )
 
 // suffix returns the suffix of the files that the departure takes out of use.
-func (j *Journal) suffix() string { return cmp.Or(j.Suffix, leftSuffix) }
+func (d *Departure) suffix() string { return cmp.Or(d.Suffix, leftSuffix) }
 
 // target returns the path at which a file from standaloneDir is installed.
-func (j *Journal) target(name string) string {
-	if path, planned := j.Targets[name]; planned {
+func (d *Departure) target(name string) string {
+	if path, planned := d.Targets[name]; planned {
 		return path
 	}
 	if name == environmentFile { // systemd reads it as root, so it must not be in the data directory.
-		return filepath.Join(cmp.Or(j.Service.DebianDir, j.place.Dir()), name)
+		return filepath.Join(cmp.Or(d.Service.DebianDir, d.Place.Dir()), name)
 	}
-	return filepath.Join(cmp.Or(j.Service.DebianDir, j.DataDir), name)
+	return filepath.Join(cmp.Or(d.Service.DebianDir, d.DataDir), name)
 }
 
 // ConfigFile returns the path of the plain server's postgresql.conf.
-func (j *Journal) ConfigFile() string { return j.target(conf.MainFile) }
+func (d *Departure) ConfigFile() string { return d.target(conf.MainFile) }
 
 // originalPath returns the path at which one of the earlier files is now.
-func (d *departure) originalPath(name string) string {
-	if link := d.Origin.Links[name]; link != "" {
-		return resolve(d.DataDir, link)
+func (p *planner) originalPath(name string) string {
+	if link := p.Origin.Links[name]; link != "" {
+		return handover.Resolve(p.DataDir, link)
 	}
-	return d.Origin.Files[name]
+	return p.Origin.Files[name]
 }
 
 // mayChange reports whether the departure may write one of the plain server's three files.
-func (d *departure) mayChange(name string) bool {
-	return !d.home || d.Origin.owns(name) // Otherwise pghad chooses the path.
+func (p *planner) mayChange(name string) bool {
+	return !p.home || p.Origin.Owns(name) // Otherwise pghad chooses the path.
 }
 
 // stageFiles writes the plain server's files to standaloneDir, and has PostgreSQL parse them.
-func (d *departure) stageFiles(ctx context.Context) error {
-	d.Targets = map[string]string{}
-	d.Untouched = nil
-	if d.home {
-		maps.Copy(d.Targets, d.Origin.Files)
+func (p *planner) stageFiles(ctx context.Context) error {
+	p.Targets = map[string]string{}
+	p.Untouched = nil
+	if p.home {
+		maps.Copy(p.Targets, p.Origin.Files)
 	}
-	if err := d.stageAccess(); err != nil {
+	if err := p.stageAccess(); err != nil {
 		return err
 	}
-	d.changed.addf("The server reads config_file %s, with its includes, hba_file %s and ident_file %s.",
-		d.ConfigFile(), d.target(conf.HBAFile), d.target(conf.IdentFile))
-	dir := filepath.Join(d.StateDir, standaloneDir)
-	if err := d.stageSettings(dir); err != nil {
+	p.changed.Addf("The server reads config_file %s, with its includes, hba_file %s and ident_file %s.",
+		p.ConfigFile(), p.target(conf.HBAFile), p.target(conf.IdentFile))
+	dir := filepath.Join(p.StateDir, standaloneDir)
+	if err := p.stageSettings(dir); err != nil {
 		return err
 	}
-	d.stageEnvironment()
-	if err := writeDirectory(dir, d.staged); err != nil {
+	p.stageEnvironment()
+	if err := writeDirectory(dir, p.staged); err != nil {
 		return err
 	}
-	return d.checkConfigFile(ctx, filepath.Join(dir, trialFile))
+	return p.checkConfigFile(ctx, filepath.Join(dir, trialFile))
 }
 
 // stageSettings prepares postgresql.conf. It is the server's earlier file, followed by the settings
 // that differ from those in that file and its includes.
-func (d *departure) stageSettings(scratch string) error {
-	wanted, err := d.wantedSettings()
+func (p *planner) stageSettings(scratch string) error {
+	wanted, err := p.wantedSettings()
 	if err != nil {
 		return err
 	}
-	if err := d.stageCertificates(wanted); err != nil {
+	if err := p.stageCertificates(wanted); err != nil {
 		return err
 	}
-	if err := d.planSettings(wanted); err != nil {
+	if err := p.planSettings(wanted); err != nil {
 		return err
 	}
-	text, err := d.earlierFile()
+	text, err := p.earlierFile()
 	if err != nil {
 		return err
 	}
-	configDir := filepath.Dir(d.ConfigFile())
+	configDir := filepath.Dir(p.ConfigFile())
 	base, err := settingsWithIncludes(conf.WithAbsoluteIncludes(text, configDir), scratch)
 	if err != nil {
 		return err
 	}
-	maps.Copy(wanted, d.locations(base))
+	maps.Copy(wanted, p.locations(base))
 
-	added := differences(base, wanted, d.defaults)
+	added := differences(base, wanted, p.defaults)
 	public := maps.Clone(added)
 	private := map[string]string{}
 	for name, value := range added {
 		// Outside the data directory, postgresql.conf is usually world-readable.
-		if configDir != d.DataDir && redact.Parameter(name, value) != value {
+		if configDir != p.DataDir && redact.Parameter(name, value) != value {
 			private[name] = value
 			delete(public, name)
 		}
@@ -127,20 +128,20 @@ func (d *departure) stageSettings(scratch string) error {
 		text = conf.CommentOut(text, slices.Collect(maps.Keys(added))...)
 		text += "\n# Added by pghad leave. These settings take precedence over the included files.\n" + conf.Lines(public)
 	}
-	d.staged[trialFile] = conf.WithAbsoluteIncludes(text, configDir) + conf.Lines(private)
-	if d.mayChange(conf.MainFile) {
-		d.staged[conf.MainFile] = text
+	p.staged[trialFile] = conf.WithAbsoluteIncludes(text, configDir) + conf.Lines(private)
+	if p.mayChange(conf.MainFile) {
+		p.staged[conf.MainFile] = text
 		if len(private) > 0 {
-			d.staged[alteredFile] = conf.Lines(private)
-			d.remaining.addf("These parameters could contain a credential, so they go into %s, which other users cannot read: %s.",
-				conf.AutoFile, listOf(slices.Sorted(maps.Keys(private))))
+			p.staged[alteredFile] = conf.Lines(private)
+			p.remaining.Addf("These parameters could contain a credential, so they go into %s, which other users cannot read: %s.",
+				conf.AutoFile, handover.ListOf(slices.Sorted(maps.Keys(private))))
 		}
 		return nil
 	}
-	d.Untouched = append(d.Untouched, conf.MainFile)
-	d.staged[alteredFile] = conf.Lines(added)
-	d.remaining.addf("pghad must not change %s, so the settings that differ from it go into %s. ALTER SYSTEM RESET removes them.",
-		d.originalPath(conf.MainFile), conf.AutoFile)
+	p.Untouched = append(p.Untouched, conf.MainFile)
+	p.staged[alteredFile] = conf.Lines(added)
+	p.remaining.Addf("pghad must not change %s, so the settings that differ from it go into %s. ALTER SYSTEM RESET removes them.",
+		p.originalPath(conf.MainFile), conf.AutoFile)
 	return nil
 }
 
@@ -154,75 +155,75 @@ func settingsWithIncludes(text, scratch string) (map[string]string, error) {
 }
 
 // earlierFile returns the content on which the plain server's postgresql.conf is based.
-func (d *departure) earlierFile() (string, error) {
-	own := filepath.Join(d.DataDir, conf.MainFile)
-	path := d.ConfigFile()
+func (p *planner) earlierFile() (string, error) {
+	own := filepath.Join(p.DataDir, conf.MainFile)
+	path := p.ConfigFile()
 	switch {
-	case !d.home:
-	case d.Origin.Links[conf.MainFile] != "":
-		path = d.originalPath(conf.MainFile)
-	case path == own && d.Origin.Merged:
-		path = filepath.Join(d.StateDir, originalsDir, conf.MainFile)
+	case !p.home:
+	case p.Origin.Links[conf.MainFile] != "":
+		path = p.originalPath(conf.MainFile)
+	case path == own && p.Origin.Merged:
+		path = filepath.Join(p.StateDir, handover.OriginalsDir, conf.MainFile)
 	}
 	text, err := host.ReadIfExists(path)
 	if err != nil || text != "" {
 		return conf.WithoutInclude(setup.WithoutNotice(text)), err
 	}
 	text, err = host.ReadIfExists(own)
-	return conf.WithAbsoluteIncludes(conf.WithoutInclude(text), d.DataDir), err
+	return conf.WithAbsoluteIncludes(conf.WithoutInclude(text), p.DataDir), err
 }
 
 // locations returns the settings with which the service finds the data directory and the other files.
-func (d *departure) locations(base map[string]string) map[string]string {
-	if d.home {
+func (p *planner) locations(base map[string]string) map[string]string {
+	if p.home {
 		moved := map[string]string{}
-		for name, parameter := range fileParameters {
-			if d.target(name) != d.Origin.Files[name] {
-				moved[parameter] = d.target(name)
+		for name, parameter := range handover.FileParameters {
+			if p.target(name) != p.Origin.Files[name] {
+				moved[parameter] = p.target(name)
 			}
 		}
 		return moved
 	}
 	locations := map[string]string{
-		"data_directory": d.DataDir,
-		"hba_file":       d.target(conf.HBAFile),
-		"ident_file":     d.target(conf.IdentFile),
+		"data_directory": p.DataDir,
+		"hba_file":       p.target(conf.HBAFile),
+		"ident_file":     p.target(conf.IdentFile),
 	}
-	if d.Service.DebianDir == "" {
+	if p.Service.DebianDir == "" {
 		// These are the defaults. In a copy of the data directory, they would name the live files.
 		maps.DeleteFunc(locations, func(name, _ string) bool { return base[name] == "" })
 		return locations
 	}
-	locations["external_pid_file"] = "/var/run/postgresql/" + instanceOf(d.Service) + ".pid" // Debian's unit expects this file.
+	locations["external_pid_file"] = "/var/run/postgresql/" + instanceOf(p.Service) + ".pid" // Debian's unit expects this file.
 	return locations
 }
 
 // stageCertificates copies the node's TLS files that the settings name, and changes the settings. The
 // server then starts without the node's directory, which a later conversion replaces.
-func (d *departure) stageCertificates(settings map[string]string) error {
-	dir := d.DataDir
-	if configDir := filepath.Dir(d.ConfigFile()); !d.home || unix.Access(configDir, unix.W_OK) == nil {
+func (p *planner) stageCertificates(settings map[string]string) error {
+	dir := p.DataDir
+	if configDir := filepath.Dir(p.ConfigFile()); !p.home || unix.Access(configDir, unix.W_OK) == nil {
 		dir = configDir
 	}
 	for _, parameter := range []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file"} {
 		source := settings[parameter]
-		if filepath.Dir(source) != d.place.Dir() {
+		if filepath.Dir(source) != p.Place.Dir() {
 			continue
 		}
 		text, err := os.ReadFile(source) //nolint:gosec // the node's own file
 		if err != nil {
 			return err
 		}
-		if text, err = d.withRevocations(parameter, text); err != nil {
+		if text, err = p.withRevocations(parameter, text); err != nil {
 			return err
 		}
 		name := "pghad-" + filepath.Base(source)
-		d.staged[name] = string(text)
-		d.Targets[name] = filepath.Join(dir, name)
-		settings[parameter] = d.Targets[name]
+		p.staged[name] = string(text)
+		p.Targets[name] = filepath.Join(dir, name)
+		settings[parameter] = p.Targets[name]
 		if chain := certs.Parse(text); parameter == "ssl_cert_file" && len(chain) > 0 {
-			d.noticed.addf("The server keeps pghad's certificate, in %s. Nothing renews it, so replace it before %s.",
-				d.Targets[name], chain[0].NotAfter.Format("2006-01-02"))
+			p.noticed.Addf("The server keeps pghad's certificate, in %s. Nothing renews it, so replace it before %s.",
+				p.Targets[name], chain[0].NotAfter.Format("2006-01-02"))
 		}
 	}
 	return nil
@@ -230,43 +231,45 @@ func (d *departure) stageCertificates(settings map[string]string) error {
 
 // withRevocations returns the content of a TLS file with which the plain server continues to reject the
 // revoked certificates.
-func (d *departure) withRevocations(parameter string, text []byte) ([]byte, error) {
-	revoked, err := certs.ReadRevocations(d.StateDir)
+func (p *planner) withRevocations(parameter string, text []byte) ([]byte, error) {
+	revoked, err := certs.ReadRevocations(p.StateDir)
 	switch {
 	case err != nil || len(revoked.Before) == 0:
 		return text, err
 	case parameter == "ssl_ca_file":
 		return revoked.RestrictCAs(text)
 	case parameter == "ssl_cert_file":
-		trusted, err := os.ReadFile(d.controller.SSLRootCert)
+		trusted, err := os.ReadFile(p.controller.SSLRootCert)
 		return certs.WithIssuer(text, trusted), err
 	}
 	return text, nil
 }
 
 // stageEnvironment keeps the variables of pghad's unit, which may be credentials for the archive.
-func (d *departure) stageEnvironment() {
-	variables := serviceVariables(d.DataDir)
-	isNew := func(variable string) bool { return !d.home || !slices.Contains(d.Origin.Variables, Digest(variable)) }
+func (p *planner) stageEnvironment() {
+	variables := handover.ServiceVariables(p.DataDir)
+	isNew := func(variable string) bool {
+		return !p.home || !slices.Contains(p.Origin.Variables, handover.Digest(variable))
+	}
 	if !slices.ContainsFunc(variables, isNew) {
 		return
 	}
-	d.staged[environmentFile] = strings.Join(variables, "\n") + "\n"
-	d.remaining.addf("The variables of pghad's unit are copied to %s. Keep that file, because the service reads it.", d.target(environmentFile))
+	p.staged[environmentFile] = strings.Join(variables, "\n") + "\n"
+	p.remaining.Addf("The variables of pghad's unit are copied to %s. Keep that file, because the service reads it.", p.target(environmentFile))
 	// Debian's tools read that file by themselves. Any other unit must name it.
-	if d.Service.DebianDir == "" {
-		d.Service.AddDropIn("environment.conf", "[Service]\nEnvironmentFile="+d.target(environmentFile)+"\n")
+	if p.Service.DebianDir == "" {
+		p.Service.AddDropIn("environment.conf", "[Service]\nEnvironmentFile="+p.target(environmentFile)+"\n")
 	}
 }
 
 // checkConfigFile finds errors in the plain server's configuration while the cluster still runs.
 // Printing one parameter makes PostgreSQL parse the whole file.
-func (d *departure) checkConfigFile(ctx context.Context, file string) error {
+func (p *planner) checkConfigFile(ctx context.Context, file string) error {
 	// The unit's limit on the stack, with which max_stack_depth must agree, may be above the shell's.
 	const withLargeStack = `ulimit -S -s "$(ulimit -H -s)"; exec "$0" "$@"`
 	var libraries strings.Builder
-	err := d.place.Run(ctx, true, &libraries, "sh", "-c", withLargeStack,
-		d.binDir+"/postgres", "-C", "shared_preload_libraries", "-D", d.DataDir, "--config-file="+file)
+	err := p.Place.Run(ctx, true, &libraries, "sh", "-c", withLargeStack,
+		p.binDir+"/postgres", "-C", "shared_preload_libraries", "-D", p.DataDir, "--config-file="+file)
 	if err != nil {
 		return err
 	}
