@@ -1,6 +1,7 @@
 package convert
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 
@@ -10,8 +11,10 @@ import (
 // planRules plans the access rules of a server with the given files, and returns the lists by key.
 func planRules(t *testing.T, files map[string]string) (*Plan, map[string][]string) {
 	t.Helper()
-	dir := filepath.Join(t.TempDir(), "etc")
-	require.NoError(t, writeDirectory(dir, files))
+	dir := t.TempDir()
+	for name, text := range files {
+		require.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
 	p := &Plan{}
 	p.Settings = map[string]string{"hba_file": filepath.Join(dir, "hba"), "ident_file": filepath.Join(dir, "ident")}
 	require.NoError(t, p.planAccess())

@@ -3,6 +3,7 @@ package convert
 import (
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -27,7 +28,8 @@ func TestFindIssuers(t *testing.T) {
 	for name, trusted := range map[string]bool{"ca.crt": true, "ca.cer": true, "ca.pem": true, "ca.prm": false} {
 		for _, base := range []string{"tls", "tls[1]"} {
 			dir := filepath.Join(t.TempDir(), base)
-			require.NoError(t, writeDirectory(dir, map[string]string{name: string(certs.Encode(ca.Cert))}))
+			require.NoError(t, os.Mkdir(dir, 0o700))
+			require.NoError(t, os.WriteFile(filepath.Join(dir, name), certs.Encode(ca.Cert), 0o600))
 			issuers, public, err := new(Plan).findIssuers(filepath.Join(dir, "server.crt"), []*x509.Certificate{leaf.Cert})
 			require.Equal(t, trusted, err == nil, "%s/%s: %v", base, name, err)
 			require.Equal(t, trusted, len(issuers) == 1 && issuers[0].Equal(ca.Cert))

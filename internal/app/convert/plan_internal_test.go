@@ -11,6 +11,8 @@ import (
 	"github.com/pghad/pghad/internal/app/handover"
 )
 
+type settings = map[string]string
+
 func TestCloneObstacles(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()

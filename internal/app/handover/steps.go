@@ -94,7 +94,7 @@ func (j *Journal[H]) DropSlots() error {
 	return nil
 }
 
-// Retry repeats a check until it succeeds, and returns its last error after startTimeout.
+// Retry repeats a check until it succeeds, and returns its last error after StartTimeout.
 func Retry(ctx context.Context, check func() error) error {
 	deadline := time.Now().Add(StartTimeout)
 	for {

@@ -114,6 +114,10 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 		return err
 	}
 	defer r.close()
+	return r.undo(ctx, upgrade)
+}
+
+func (r *replacer) undo(ctx context.Context, upgrade bool) error {
 	work, begun, err := r.node.Work()
 	switch {
 	case err != nil:
@@ -126,12 +130,12 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 		if err := r.Confirm(ctx, "Cancel it?"); err != nil {
 			return err
 		}
-		if err := r.node.Abandon(ctx, work); err != nil {
+		if err := r.cancel(ctx, work); err != nil {
 			return err
 		}
 		// If an earlier restore took effect before the one that was just canceled, continue and
 		// undo that restore too.
-		if _, err := r.node.UndoTarget(false); work.Backup == nil || !r.node.Restored() || err != nil {
+		if _, err := r.node.UndoTarget(false); work.Replacement.Cause != record.GenerationRestored || !r.node.Restored() || err != nil {
 			return nil // the node has the data from before the first restore
 		}
 	}
@@ -153,11 +157,15 @@ func UndoReplacement(ctx context.Context, cfg *config.Config, upgrade bool, opti
 	if work, err = newWork(r.cfg, r.node, record.GenerationUndone, fmt.Sprintf("returned to the earlier data (PostgreSQL %d)", back.Major), r.By); err != nil {
 		return err
 	}
-	work.Back = back.Number
+	work.Operation = &journal.Undo{Back: back.Number, UndoesRestore: !upgrade}
 	work.Replacement.SingleCopy = r.AllowSingleCopy
-	work.UndoesRestore = !upgrade
 	work.Replacement.LastTerm = last
 	return r.replace(ctx, work)
+}
+
+// cancel abandons a replacement that an earlier command or agent has left pending.
+func (r *replacer) cancel(ctx context.Context, work journal.Work) error {
+	return r.node.Abandon(ctx, work)
 }
 
 // requireStopped returns an error if an agent is known to be running, or if the records belong to
@@ -278,8 +286,10 @@ func (r *replacer) replace(ctx context.Context, work journal.Work) error {
 	if err := r.node.Stop(ctx); err != nil {
 		return err
 	}
-	if work, err = r.node.Prepare(work); err != nil {
-		return err
+	if restore, is := work.Operation.(*journal.Restore); is {
+		if err := restore.Prepare(r.node); err != nil {
+			return err
+		}
 	}
 	if now == nil || r.node.MayCreate(*now, work) {
 		err = r.node.StartWithoutStore(work)
@@ -321,7 +331,7 @@ func (r *replacer) proceed(ctx context.Context, work journal.Work) error {
 	}
 	r.Say("putting the old data back")
 	if failed := r.node.Abandon(context.WithoutCancel(ctx), work); failed != nil {
-		return fmt.Errorf("%w; could not put the old data back: %w; correct this and run sudo pghad %s --undo", err, failed, commandOf(work))
+		return fmt.Errorf("%w; could not put the old data back: %w; correct this and run sudo pghad %s --undo", err, failed, work.Operation.Command())
 	}
 	return fmt.Errorf("%w; the data of this node is unchanged", err)
 }

@@ -66,7 +66,7 @@ func (o *onlineReplacement) begin(ctx context.Context, now stored.Cluster) (err 
 	}
 	if err != nil {
 		o.unlock()
-		return fmt.Errorf("could not start the %s: %w", commandOf(*o.work), err)
+		return fmt.Errorf("could not start the %s: %w", o.work.Operation.Command(), err)
 	}
 	// Even the rollback can hang on a failed disk. The other nodes must then be free to fail over.
 	time.AfterFunc(o.maxPause+2*o.cfg.Timing.TTL, o.unlock)

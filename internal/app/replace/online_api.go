@@ -98,11 +98,11 @@ func (o *Run) accept(ctx context.Context, r *onlineReplacement, term uint64) err
 		return fmt.Errorf("could not read the records of cluster %s: %w", r.cfg.Cluster, err)
 	}
 	if why := notPausable(r.cfg.Node, now); why != "" {
-		return refused(commandOf(*r.work), why)
+		return refused(r.work.Operation.Command(), why)
 	}
 	r.work.Replacement.LastTerm = journal.LastTerm(now.History.Value)
 	if r.work.Replacement.LastTerm.ID != term || o.node.Status().Term != term {
-		return refused(commandOf(*r.work), fmt.Sprintf("term %d has ended; run the command again", term))
+		return refused(r.work.Operation.Command(), fmt.Sprintf("term %d has ended; run the command again", term))
 	}
 	if err := r.begin(ctx, now); err != nil {
 		return err

@@ -78,7 +78,7 @@ func (p *pendingReplacement) resume(ctx context.Context, serveIdle func(context.
 	case begun && work.Phase == journal.Making:
 		p.logger.WarnContext(ctx, "a data replacement on this node was interrupted; continuing with the old data", "what", work.Replacement.What)
 		if err := p.node.Abandon(ctx, work); err != nil {
-			return fmt.Errorf("could not roll back an interrupted %s: %w", commandOf(work), err)
+			return fmt.Errorf("could not roll back an interrupted %s: %w", work.Operation.Command(), err)
 		}
 	case begun:
 		serveIdle(ctx, p.cfg)
@@ -93,11 +93,9 @@ func (p *pendingReplacement) resume(ctx context.Context, serveIdle func(context.
 func (p *pendingReplacement) settle(ctx context.Context, work journal.Work) error {
 	work, err := p.apply(ctx, work)
 	p.releaseClaim(ctx)
-	// Only an upgrade and an online restore build their data in a directory of its own.
-	placesBuiltData := work.Made != "" && work.Phase == journal.Placing
 	if reason, void := errors.AsType[journal.VoidError](err); void {
 		err = p.cancel(ctx, work, string(reason))
-	} else if err != nil && ctx.Err() == nil && placesBuiltData {
+	} else if err != nil && ctx.Err() == nil && placesBuiltData(work) {
 		// The command would have rolled back too. The old data has every commit, and was in use, so unlike
 		// in an offline restore, the failure is no reason to keep the cluster down.
 		p.logger.ErrorContext(ctx, "could not finish an interrupted data replacement; continuing with the old data", "error", errors.Unwrap(err))
@@ -107,6 +105,15 @@ func (p *pendingReplacement) settle(ctx context.Context, work journal.Work) erro
 		return nil //nolint:nilerr // cancellation is a normal shutdown
 	}
 	return err
+}
+
+// placesBuiltData reports whether the work moves in data that was built in a directory of its own.
+func placesBuiltData(work journal.Work) bool {
+	switch work.Operation.(type) {
+	case *journal.Upgrade, *journal.StagedRestore:
+		return work.Phase == journal.Placing
+	}
+	return false
 }
 
 // takeClaim tries to take the claim, unless the node already holds it.
@@ -165,9 +172,9 @@ func (p *pendingReplacement) apply(ctx context.Context, work journal.Work) (_ jo
 // place puts the new data in place, which can take hours. It checks the records in the meantime,
 // and stops early if the replacement becomes void.
 func (p *pendingReplacement) place(ctx context.Context, work journal.Work) (journal.Work, error) {
-	if work.Backup != nil {
+	if restore, is := work.Operation.(*journal.Restore); is {
 		sdnotify.Waiting(ctx, p.logger, "resuming an interrupted restore")
-		work.Backup.Progress = func(line string) { p.logger.InfoContext(ctx, "restore in progress", "step", line) }
+		restore.Backup.Progress = func(line string) { p.logger.InfoContext(ctx, "restore in progress", "step", line) }
 	}
 	placing, stop := context.WithCancelCause(ctx)
 	var checker sync.WaitGroup
@@ -188,7 +195,7 @@ func (p *pendingReplacement) place(ctx context.Context, work journal.Work) (jour
 	case isVoid(cause):
 		return placed, cause
 	case err != nil:
-		return placed, fmt.Errorf("%s: %w; pghad %s --undo brings the old data back", work.Replacement.What, err, commandOf(work))
+		return placed, fmt.Errorf("%s: %w; pghad %s --undo brings the old data back", work.Replacement.What, err, work.Operation.Command())
 	}
 	return placed, nil
 }
@@ -208,10 +215,11 @@ func (p *pendingReplacement) check(ctx context.Context, work journal.Work) (stor
 		// earlier attempt had an unknown outcome.
 		now, reason, err = p.read(ctx, work)
 	}
+	_, manual := work.Operation.(*journal.ManualUpgrade)
 	switch {
 	case err != nil:
 		return now, err
-	case reason != "" && work.Here: // Only the operator knows where the old data is.
+	case reason != "" && manual: // Only the operator knows where the old data is.
 		return now, errors.New(reason)
 	case reason != "":
 		return now, journal.VoidError(reason)
@@ -291,7 +299,7 @@ func (p *pendingReplacement) retry(ctx context.Context, work journal.Work, attem
 		if text := err.Error(); text != logged {
 			logged = text
 			p.logger.WarnContext(ctx, "the data replacement is waiting", "what", work.Replacement.What, "waits", text,
-				"way_back", "stop pghad, and run pghad "+commandOf(work)+" --undo")
+				"way_back", "stop pghad, and run pghad "+work.Operation.Command()+" --undo")
 			sdnotify.Waiting(ctx, p.logger, work.Replacement.What+"; waiting: "+text)
 		}
 		if err := timectx.Pause(ctx, recordPollInterval); err != nil {

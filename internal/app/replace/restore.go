@@ -78,16 +78,20 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	defer r.close()
+	return r.restore(ctx, backup)
+}
+
+func (r *replacer) restore(ctx context.Context, backup pitr.Backup) error {
 	target := describeTarget(backup)
 	work, err := newWork(r.cfg, r.node, record.GenerationRestored, "restored to "+target, r.By)
 	if err != nil {
 		return err
 	}
-	work.Backup = &backup
+	work.Operation = &journal.Restore{Backup: backup}
 	work.Replacement.SingleCopy = r.AllowSingleCopy
 	// The backup probably has the version of the current data. For an empty data directory, the
 	// controller would choose the newest installed binaries.
-	work.Replacement.Major, _ = major.Version(cfg.Postgres.DataDir) // 0 if there is no data
+	work.Replacement.Major, _ = major.Version(r.cfg.Postgres.DataDir) // 0 if there is no data
 	earlier, begun, err := r.node.Work()
 	switch {
 	case err != nil:
@@ -99,9 +103,11 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 		return err
 	}
 	valid := begun && earlier.Void == nil && earlier.Replacement.LastTerm.ID == work.Replacement.LastTerm.ID
-	if valid && isInterruptedRecovery(earlier, backup) {
+	// An online restore has finished its recovery before it is journaled.
+	interrupted, isOffline := earlier.Operation.(*journal.Restore)
+	if valid && isOffline && earlier.Phase != journal.Ready && sameRecovery(interrupted.Backup, backup) {
 		r.Say("resuming the interrupted restore to " + target)
-		earlier.Backup = &backup
+		interrupted.Backup = backup
 		return r.proceed(ctx, earlier)
 	}
 	if begun {
@@ -110,22 +116,15 @@ func Restore(ctx context.Context, cfg *config.Config, request RestoreRequest) er
 	r.Say(describeScope(work.Replacement.LastTerm))
 	r.warnAboutSlots(r.cfg)
 	r.Say("The cluster will be restored to " + target + ", with its subscriptions disabled. Every node retains its current data until sudo pghad restore --finish.")
-	if err := r.Confirm(ctx, "Restore the cluster "+cfg.Cluster+"?"); err != nil {
+	if err := r.Confirm(ctx, "Restore the cluster "+r.cfg.Cluster+"?"); err != nil {
 		return err
 	}
 	if begun {
-		if err := r.node.Abandon(ctx, earlier); err != nil {
+		if err := r.cancel(ctx, earlier); err != nil {
 			return err
 		}
 	}
 	return r.replace(ctx, work)
-}
-
-// isInterruptedRecovery reports whether the work is an unfinished offline recovery of the backup.
-func isInterruptedRecovery(work journal.Work, backup pitr.Backup) bool {
-	// An online restore has finished its recovery, in the directory Made, before it is journaled.
-	isOfflineRestore := work.Backup != nil && work.Made == ""
-	return isOfflineRestore && work.Phase != journal.Ready && sameRecovery(*work.Backup, backup)
 }
 
 func sameRecovery(a, b pitr.Backup) bool {

@@ -265,8 +265,7 @@ func (o *Run) switchTo(ctx context.Context, r *replacer, dir string, staged stag
 		return err
 	}
 	work.Phase = journal.Making
-	work.Made = dir
-	work.Backup = &staged.Backup
+	work.Operation = &journal.StagedRestore{Made: dir, Backup: staged.Backup}
 	work.Replacement.SingleCopy = staged.SingleCopy
 	r.Say("writing a checkpoint")
 	if _, err := major.Checkpoint(ctx, majorConfig(r.cfg)); err != nil { // The data may be damaged, which is a reason to restore it.

@@ -96,25 +96,18 @@ func upgradedByHand(ctx context.Context, cfg *config.Config, store dcs.Store, no
 	if work, err = newWork(cfg, node, record.GenerationUpgraded, describeUpgrade(from, to), "pg_upgrade"); err != nil {
 		return work, false, err
 	}
-	work.Here = true
+	work.Operation = &journal.ManualUpgrade{}
 	return work, true, node.Start(now, work)
 }
 
 func describeUpgrade(from, to int) string { return fmt.Sprintf("PostgreSQL %d becomes %d", from, to) }
 
-func commandOf(work journal.Work) string {
-	if work.Backup != nil || work.UndoesRestore {
-		return "restore"
-	}
-	return "upgrade"
-}
-
 func openJournal(cfg *config.Config, host Host, logger *slog.Logger) (*journal.Node, error) {
 	return journal.Open(cfg, logger, controllerOpener(cfg, host, logger))
 }
 
-func controllerOpener(cfg *config.Config, host Host, logger *slog.Logger) func(major int) (*pgctl.Controller, error) {
-	return func(major int) (*pgctl.Controller, error) {
+func controllerOpener(cfg *config.Config, host Host, logger *slog.Logger) func(major int) (journal.Server, error) {
+	return func(major int) (journal.Server, error) {
 		binDir := ""
 		if major != 0 {
 			binDir, _ = bindir.Resolve(cfg.Postgres.BinDir, major) // the controller reports missing binaries

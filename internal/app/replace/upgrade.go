@@ -68,6 +68,7 @@ type upgrader struct {
 	versions versions
 	server   *major.Upgrade
 	work     journal.Work
+	upgrade  journal.Upgrade // work.Operation points to it
 
 	// The following fields are set only in an online upgrade.
 	nodes map[string]Readiness
@@ -128,7 +129,7 @@ func Upgrade(ctx context.Context, cfg *config.Config, request UpgradeRequest) (r
 	}
 	if err != nil {
 		u.Say("The upgrade has not started, and PostgreSQL is still running. Retry, or start pghad and run sudo pghad maintenance disable.")
-		return report, errors.Join(err, os.RemoveAll(u.work.Made))
+		return report, errors.Join(err, os.RemoveAll(u.upgrade.Made))
 	}
 	if report.Steps, err = u.run(ctx); err != nil {
 		return report, err
@@ -251,13 +252,9 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	if err := pgctl.Check(upgraded); err != nil {
 		return cfg.Problem("postgres", "PostgreSQL "+strconv.Itoa(v.to)+": "+configkey.InKeys(err.Error()))
 	}
-	if u.work, err = newWork(cfg, u.node, record.GenerationUpgraded, describeUpgrade(v.from, v.to), u.By); err != nil {
+	if err := u.describeWork(made); err != nil {
 		return err
 	}
-	u.work.Phase = journal.Making
-	u.work.Made = made
-	u.work.Replacement.SingleCopy = u.AllowSingleCopy
-	u.work.Shared = !u.request.Copy
 	if primary := u.records.Quorum.Value.Primary; u.work.Replacement.Before != primary {
 		return refused("upgrade", fmt.Sprintf("the recorded primary is %s, but the data here belongs to %s", primary, u.work.Replacement.Before))
 	}
@@ -270,6 +267,19 @@ func (u *upgrader) prepare(ctx context.Context) error {
 	server.Progress = func(line string) { u.Say("  " + line) }
 	u.server, err = major.New(ctx, server)
 	return err
+}
+
+// describeWork fills in the journal of an upgrade that builds its data in the given directory.
+func (u *upgrader) describeWork(made string) (err error) {
+	what := describeUpgrade(u.versions.from, u.versions.to)
+	if u.work, err = newWork(u.cfg, u.node, record.GenerationUpgraded, what, u.By); err != nil {
+		return err
+	}
+	u.upgrade = journal.Upgrade{Made: made, Shared: !u.request.Copy}
+	u.work.Operation = &u.upgrade
+	u.work.Phase = journal.Making
+	u.work.Replacement.SingleCopy = u.AllowSingleCopy
+	return nil
 }
 
 // majorConfig describes the node's server for package major.
@@ -304,7 +314,7 @@ func (u *upgrader) run(ctx context.Context) ([]string, error) {
 		}
 	}
 	if err != nil {
-		return nil, errors.Join(err, os.RemoveAll(u.work.Made))
+		return nil, errors.Join(err, os.RemoveAll(u.upgrade.Made))
 	}
 	if err = u.stopServer(ctx); err == nil {
 		err = perform(ctx, u.stoppedSteps()...)
@@ -365,7 +375,7 @@ func (u *upgrader) checkShutdown(context.Context) error {
 	if err := u.checkUnread(unread); err != nil {
 		return err
 	}
-	if u.end, u.work.Ended, err = major.End(u.cfg.Postgres.DataDir); err != nil {
+	if u.end, u.upgrade.Ended, err = major.End(u.cfg.Postgres.DataDir); err != nil {
 		return fmt.Errorf("could not verify the shutdown of PostgreSQL: %w", err)
 	}
 	return nil
@@ -389,9 +399,9 @@ func (u *upgrader) verifyFiles(context.Context) error {
 	err := u.server.CheckUnchanged()
 	switch {
 	case err == nil:
-		u.work.Unchanged = true
-	case u.work.NeedsReuse:
-		u.work.Damaged = errors.Is(err, major.ErrOldDataDamaged)
+		u.upgrade.Unchanged = true
+	case u.upgrade.NeedsReuse:
+		u.upgrade.Damaged = errors.Is(err, major.ErrOldDataDamaged)
 		return fmt.Errorf("%w; stop the extension or program that writes to it, or add --allow-single-copy", err)
 	default:
 		u.Say("warning: " + err.Error() + "; they will be re-cloned")

@@ -33,13 +33,13 @@ func (u *upgrader) check(ctx context.Context) (report UpgradeReport, err error) 
 	}
 	report.Warnings, err = u.checkServer(ctx)
 	upgraded := u.host.Controller(u.cfg, u.versions.newBin, u.Logger)
-	upgraded.DataDir = u.work.Made
+	upgraded.DataDir = u.upgrade.Made
 	if warning := moduleWarning(ctx, upgraded); err == nil && warning != "" {
 		report.Warnings = append(report.Warnings, warning)
 	}
 	if u.request.Check {
 		// The rehearsal can take long, and an agent that restarts in the meantime needs the lock.
-		err = errors.Join(err, os.RemoveAll(u.work.Made))
+		err = errors.Join(err, os.RemoveAll(u.upgrade.Made))
 		u.node.Close()
 	}
 	if err != nil {

@@ -139,7 +139,7 @@ func (u *upgrader) awaitKeeper(ctx context.Context, candidates []string, deadlin
 			}
 		}
 		keeper, reused := chooseKeeper(received, replayed, u.nodes)
-		if reused || keeper != "" && !u.work.NeedsReuse {
+		if reused || keeper != "" && !u.upgrade.NeedsReuse {
 			return keeper, nil
 		}
 		if time.Now().After(deadline) {

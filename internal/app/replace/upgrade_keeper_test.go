@@ -22,7 +22,7 @@ func upgraderWith(t *testing.T, reuse string, agents ...http.HandlerFunc) *upgra
 	t.Helper()
 	u := &upgrader{replacer: &replacer{}, nodes: map[string]Readiness{}, peers: api.NewClient(api.ClientConfig{})}
 	t.Cleanup(u.peers.Close)
-	u.Say, u.end.LSN, u.work.NeedsReuse = func(string) {}, 100, true
+	u.Say, u.end.LSN, u.upgrade.NeedsReuse = func(string) {}, 100, true
 	for i, agent := range agents {
 		name, server := string(rune('a'+i)), httptest.NewUnstartedServer(agent)
 		if agent == nil {

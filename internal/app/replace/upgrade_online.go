@@ -249,7 +249,7 @@ func (o *Run) prepareUpgrade(ctx context.Context, u *upgrader, order UpgradeOrde
 		return err
 	}
 	u.work.Replacement.SingleCopy = order.AllowSingleCopy
-	u.work.NeedsReuse = !order.AllowSingleCopy
+	u.upgrade.NeedsReuse = !order.AllowSingleCopy
 	return nil
 }
 

@@ -14,6 +14,25 @@ import (
 	"github.com/pghad/pghad/internal/stored"
 )
 
+// ManualUpgrade records new data that an operator has already put in the data directory.
+type ManualUpgrade struct{}
+
+// MarshalJSON implements json.Marshaler; see Work.UnmarshalJSON.
+func (*ManualUpgrade) MarshalJSON() ([]byte, error) { return []byte(`{"here":true}`), nil }
+
+// Command implements Operation.
+func (*ManualUpgrade) Command() string { return "upgrade" }
+
+func (*ManualUpgrade) install(ctx context.Context, n *Node, w *Work) error {
+	if err := n.keeper.Disown(); err != nil {
+		return err
+	}
+	return n.adopt(ctx, *w)
+}
+
+// rollBack leaves it to the operator to move the old data back.
+func (*ManualUpgrade) rollBack(_ context.Context, n *Node, _ Work) error { return n.keeper.Disown() }
+
 // endFile holds the counters that NoteEnd saves.
 func endFile(cfg *config.Config) host.StateFile[major.Counters] {
 	return stateFile[major.Counters](cfg, "ended.json")

@@ -18,13 +18,13 @@ import (
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/procfs"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // lockFile is the file in the state directory that Node.Lock locks.
@@ -54,12 +54,22 @@ var ErrBusy = errors.New("another pghad process is replacing the data of this no
 
 // Node gives access to the data directory and the retired data of the local node.
 type Node struct {
+	// Effects lets a test interrupt a replacement before and after each step.
+	Effects host.Effects
+
 	cfg    *config.Config
 	data   localData
 	keeper *former.Keeper // nil on a witness, which follows replacements but never makes one
 	logger *slog.Logger
-	open   func(major int) (*pgctl.Controller, error)
+	open   func(major int) (Server, error)
 	lock   *os.File
+}
+
+// Server is the part of a pgctl.Controller that prepares new data.
+type Server interface {
+	Adopt(ctx context.Context, configFile string) error
+	Restore(ctx context.Context, backup pitr.Backup) error
+	Close() error
 }
 
 // localData provides the operations for following a data replacement on another node. It is a
@@ -72,7 +82,7 @@ type localData interface {
 }
 
 // Open is New followed by Lock.
-func Open(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.Controller, error)) (*Node, error) {
+func Open(cfg *config.Config, logger *slog.Logger, open func(major int) (Server, error)) (*Node, error) {
 	n, err := New(cfg, logger, open)
 	if err != nil {
 		return nil, err
@@ -83,7 +93,7 @@ func Open(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.
 // New returns a Node that may only be used for reading until Lock has succeeded. The open function
 // creates a controller for the data that is in the data directory at the time of the call. Unless
 // major is 0, it prefers the binaries of that version.
-func New(cfg *config.Config, logger *slog.Logger, open func(major int) (*pgctl.Controller, error)) (*Node, error) {
+func New(cfg *config.Config, logger *slog.Logger, open func(major int) (Server, error)) (*Node, error) {
 	if cfg.Witness.Enabled {
 		return &Node{cfg: cfg, data: witnessWAL{cfg}, logger: logger}, nil
 	}
@@ -147,6 +157,7 @@ func (n *Node) Archive(ctx context.Context) error {
 // setAside retires the data. Only the last primary archives its remaining WAL, because the WAL of an
 // earlier one may not be part of the cluster's history.
 func (n *Node) setAside(d Former, lastPrimary string, end pg.LSN) error {
+	defer n.Effects.Begin("retire")()
 	if lastPrimary == n.cfg.Node && n.keeper != nil {
 		return n.keeper.SetAsidePrimary(d, end)
 	}
@@ -182,6 +193,7 @@ func (n *Node) facts(now stored.Cluster) (safeguard.Facts, error) {
 
 // saveState overwrites the agent's state. The agent must not be running.
 func (n *Node) saveState(state localstate.LocalState) error {
+	defer n.Effects.Begin("save state")()
 	disk, err := ha.FileDisk(n.cfg.Postgres.StateDir)
 	if err != nil {
 		return err
@@ -202,6 +214,7 @@ func (n *Node) Stop(ctx context.Context) error {
 }
 
 func (n *Node) stop(ctx context.Context, dir string) error {
+	defer n.Effects.Begin("stop " + filepath.Base(dir))()
 	progress := func() uint64 { return checkpointerWork(dir) }
 	ctx, cancel := timectx.WhileAdvancing(ctx, clock.New(), stopTimeout, "the shutdown", progress)
 	defer cancel()

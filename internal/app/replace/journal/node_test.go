@@ -23,11 +23,9 @@ import (
 	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/major"
-	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
-	"github.com/pghad/pghad/pg/pgctl"
 )
 
 // member is a stopped replica with fake data.
@@ -80,7 +78,7 @@ func holds(dir string) string {
 
 func (m member) open() *journal.Node {
 	m.t.Helper()
-	n, err := journal.Open(m.cfg, slog.New(slog.DiscardHandler), func(int) (*pgctl.Controller, error) { return nil, errors.New("no server here") })
+	n, err := journal.Open(m.cfg, slog.New(slog.DiscardHandler), func(int) (journal.Server, error) { return nil, errors.New("no server here") })
 	require.NoError(m.t, err)
 	return n
 }
@@ -182,7 +180,7 @@ func TestAbandon(t *testing.T) {
 		n := m.open()
 		made, control := m.data+".made", filepath.Join(m.data, "global", "pg_control")
 		require.NoError(t, os.MkdirAll(made, 0o700))
-		work := journal.Work{Phase: phase, Made: made, Shared: true, Replacement: operation.Replacement{Cause: record.GenerationUpgraded}}
+		work := journal.Work{Phase: phase, Operation: &journal.Upgrade{Made: made, Shared: true}, Replacement: operation.Replacement{Cause: record.GenerationUpgraded}}
 		require.NoError(t, n.Start(records(t, "ours", 0, ""), work))
 		require.NoError(t, os.Rename(control, control+".old")) // as pg_upgrade --link does
 		if phase == journal.Placing {
@@ -220,7 +218,7 @@ func TestInterruptedCopyIsDiscarded(t *testing.T) {
 		require.NoError(t, os.Mkdir(filepath.Join(m.data, "pg_tblspc"), 0o700))
 		require.NoError(t, os.Symlink(space, filepath.Join(m.data, "pg_tblspc", "16384")))
 		n := m.open()
-		work := journal.Work{Phase: journal.Placing, Backup: &pitr.Backup{}, Replacement: operation.Replacement{Cause: record.GenerationRestored}}
+		work := journal.Work{Phase: journal.Placing, Operation: &journal.Restore{}, Replacement: operation.Replacement{Cause: record.GenerationRestored}}
 		require.NoError(t, n.StartWithoutStore(work))
 		_, err := n.Proceed(t.Context(), work)
 		require.Error(t, err)
@@ -247,7 +245,7 @@ func TestAbandonUndo(t *testing.T) {
 	m.fill("restored")
 	n := m.open()
 	defer n.Close()
-	work := journal.Work{Phase: journal.Placing, Number: 1, Back: 0, Replacement: operation.Replacement{Cause: record.GenerationUndone}}
+	work := journal.Work{Phase: journal.Placing, Number: 1, Operation: &journal.Undo{Back: 0}, Replacement: operation.Replacement{Cause: record.GenerationUndone}}
 	require.NoError(t, n.Start(now, work))
 	work, err := n.Proceed(t.Context(), work)
 	require.NoError(t, err)
@@ -265,7 +263,7 @@ func TestVoidUpgrade(t *testing.T) {
 	n := m.open()
 	defer n.Close()
 	now, made, control := records(t, "ours", 0, ""), m.data+".made", filepath.Join(m.data, "global", "pg_control")
-	work := journal.Work{Phase: journal.Placing, Made: made, Shared: true, Replacement: operation.Replacement{
+	work := journal.Work{Phase: journal.Placing, Operation: &journal.Upgrade{Made: made, Shared: true}, Replacement: operation.Replacement{
 		Cause: record.GenerationUpgraded, Before: quorum.Member{Node: "b", Incarnation: "1"},
 	}}
 	member{t, m.cfg, made}.fill("upgraded")
@@ -315,7 +313,7 @@ func TestRetireResumes(t *testing.T) {
 // any files of the new data in addition to the data directory.
 func (m member) restored(n *journal.Node, last stored.Term, more func()) journal.Work {
 	m.t.Helper()
-	work := journal.Work{Phase: journal.Placing, Backup: &pitr.Backup{}, Replacement: operation.Replacement{
+	work := journal.Work{Phase: journal.Placing, Operation: &journal.Restore{}, Replacement: operation.Replacement{
 		Nonce: "n", Cause: record.GenerationRestored, Member: quorum.Member{Node: m.cfg.Node, Incarnation: "new"}, LastTerm: last,
 	}}
 	require.NoError(m.t, n.StartWithoutStore(work))

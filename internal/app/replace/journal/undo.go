@@ -1,15 +1,55 @@
 package journal
 
 import (
+	"context"
 	"errors"
 	"slices"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/postgres/former"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/safeguard"
 	"github.com/pghad/pghad/internal/stored"
 )
+
+// Undo returns to retired data.
+type Undo struct {
+	// Back is the generation of that data.
+	Back uint64 `json:"back,omitempty"`
+	// UndoesRestore is true if the undo was ordered with pghad restore, and not with pghad upgrade.
+	UndoesRestore bool `json:"undoes_restore,omitempty"`
+}
+
+// Command implements Operation.
+func (u *Undo) Command() string {
+	if u.UndoesRestore {
+		return "restore"
+	}
+	return "upgrade"
+}
+
+func (u *Undo) install(_ context.Context, n *Node, w *Work) error {
+	if err := n.retireOld(*w); err != nil {
+		return err
+	}
+	err := n.keeper.TakeBack(u.Back)
+	if errors.Is(err, former.ErrNone) {
+		_, err = n.keeper.Inspect() // An earlier attempt has already moved it.
+	}
+	return err
+}
+
+func (u *Undo) rollBack(ctx context.Context, n *Node, w Work) error {
+	if err := n.Stop(ctx); err != nil {
+		return err
+	}
+	// The "new" data is an earlier generation and may be its only copy.
+	if err := n.keeper.SetAside(Former{Number: u.Back}); err != nil {
+		return err
+	}
+	return n.moveBack(w)
+}
 
 // undoFile records which retired data --undo returns to, so that the command needs no store.
 func undoFile(cfg *config.Config) host.StateFile[undoPoint] {
@@ -60,6 +100,7 @@ func repeatsRestore(g stored.Generation) bool {
 // saveUndoPoint updates undoFile. It must be called before the node's generation marker changes
 // from the old value to the next one.
 func (n *Node) saveUndoPoint(old, next safeguard.Marker, g stored.Generation) error {
+	defer n.Effects.Begin("save undo point")()
 	last, _, err := undoFile(n.cfg).Read()
 	if err != nil || last.Number == next.Number {
 		return err
