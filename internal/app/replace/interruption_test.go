@@ -28,10 +28,13 @@ type scenario struct {
 }
 
 var scenarios = map[string]scenario{
-	"upgrade with links":  {command: upgradeWith(UpgradeRequest{}), from: "old", to: "new", precious: []string{"old"}},
-	"upgrade with a copy": {command: upgradeWith(UpgradeRequest{Copy: true}), from: "old", to: "new", precious: []string{"old"}},
-	"online restore":      {command: (*site).switchToStaged, from: "old", to: "new", precious: []string{"old"}},
-	"offline restore":     {command: (*site).restore, from: "old", to: "new", precious: []string{"old"}},
+	"upgrade with links": {command: upgradeWith(UpgradeRequest{}), from: "old", to: "new", precious: []string{"old"}},
+	"online restore":     {command: (*site).switchToStaged, from: "old", to: "new", precious: []string{"old"}},
+	"offline restore":    {command: (*site).restore, from: "old", to: "new", precious: []string{"old"}},
+	"upgrade with a copy": {
+		prepare: (*site).dropTablespace, // --copy refuses tablespaces.
+		command: upgradeWith(UpgradeRequest{Copy: true}), from: "old", to: "new", precious: []string{"old"},
+	},
 	"restore without data": {
 		prepare: (*site).loseData,
 		command: (*site).restore, to: "new",
@@ -46,6 +49,12 @@ var scenarios = map[string]scenario{
 	},
 }
 
+func (s *site) dropTablespace() {
+	require.NoError(s.t, os.RemoveAll(filepath.Join(s.data, "pg_tblspc")))
+	require.NoError(s.t, os.RemoveAll(s.tablespace))
+	s.tablespace = ""
+}
+
 func (s *site) loseData() {
 	require.NoError(s.t, os.RemoveAll(s.data))
 	require.NoError(s.t, os.RemoveAll(filepath.Join(s.tablespace, "PG_15_1")))
@@ -53,7 +62,7 @@ func (s *site) loseData() {
 }
 
 func (s *site) completeRestore() {
-	s.run(func(ctx context.Context, r *replacer) error { return s.restore(ctx, r) })
+	s.run(s.restore)
 	s.run(s.startAgent)
 }
 
@@ -116,8 +125,12 @@ func (r *trial) recorded() bool { return r.records().Generation.Value.Number > r
 
 // observe verifies that no data is missing at a point of interruption.
 func (r *trial) observe(point string) {
+	parts := 2
+	if r.tablespace == "" {
+		parts = 1
+	}
 	for _, label := range r.precious {
-		require.Len(r.t, r.find(label), 2, "the data %q and its tablespace, %s", label, point)
+		require.Len(r.t, r.find(label), parts, "the data %q, %s", label, point)
 	}
 	if r.canceling && strings.HasPrefix(point, "after save work") {
 		r.withdrawn = true
@@ -241,4 +254,25 @@ func TestInterruptedReplacement(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestRecordedRestoreSurvivesAbandon covers a command that cannot read the store, after the agent has died
+// just before it removed the journal.
+func TestRecordedRestoreSurvivesAbandon(t *testing.T) {
+	t.Parallel()
+	s := newSite(t, &crash.Schedule{})
+	s.run(s.restore)
+	path := filepath.Join(s.cfg.Postgres.StateDir, "succession.json")
+	pending := read(path)
+	s.run(s.startAgent)
+	s.write(path, pending)
+
+	s.run(func(ctx context.Context, r *replacer) error {
+		work, _, err := r.node.Work()
+		require.ErrorIs(t, r.node.Abandon(ctx, work), admin.ErrRefused)
+		return err
+	})
+	s.run(s.startAgent)
+	require.False(t, journal.InProgress(s.cfg))
+	require.Equal(t, "new", s.labelOf(s.data))
 }

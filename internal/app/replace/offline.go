@@ -165,6 +165,14 @@ func (r *replacer) undo(ctx context.Context, upgrade bool) error {
 
 // cancel abandons a replacement that an earlier command or agent has left pending.
 func (r *replacer) cancel(ctx context.Context, work journal.Work) error {
+	// An agent may have died just after it recorded the replacement. No other copy counts from then on.
+	if work.Phase == journal.Ready {
+		now, _ := stores.ReadRecords(ctx, r.cfg, r.store) // The embedded store stops with the agents.
+		isWork := func(g stored.Generation) bool { return g.Nonce == work.Replacement.Nonce }
+		if slices.ContainsFunc(now.Generation.Value.Chain(), isWork) {
+			return refused("data replacement", "the replacement has already taken effect; start pghad to complete it")
+		}
+	}
 	return r.node.Abandon(ctx, work)
 }
 

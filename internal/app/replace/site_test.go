@@ -43,12 +43,13 @@ type site struct {
 	cfg     *config.Config
 	keys    record.Keys
 
-	root, data, tablespace string
+	root, data string
+	tablespace string // "" if there is none
 }
 
 const (
 	ownSettings = "work_mem = 8MB\n"
-	rowsFile = "base/rows"
+	rowsFile    = "base/rows"
 )
 
 var discard = slog.New(slog.DiscardHandler)
@@ -170,13 +171,16 @@ func (s *site) fillMain(dir, label, version string, system uint64) {
 	s.write(filepath.Join(dir, rowsFile), label)
 }
 
-// fill creates a data directory with a tablespace. Like PostgreSQL's tools, it overwrites no data.
+// fill creates a data directory with the site's tablespace. Like PostgreSQL's tools, it overwrites no data.
 func (s *site) fill(dir, label, version string, system uint64) {
-	inTablespace := filepath.Join(s.tablespace, "PG_"+version+"_1", rowsFile)
 	require.NoFileExists(s.t, filepath.Join(dir, rowsFile))
-	require.NoFileExists(s.t, inTablespace)
 	s.fillMain(dir, label, version, system)
 	s.crashes.Point("in the middle of the copy")
+	if s.tablespace == "" {
+		return
+	}
+	inTablespace := filepath.Join(s.tablespace, "PG_"+version+"_1", rowsFile)
+	require.NoFileExists(s.t, inTablespace)
 	require.NoError(s.t, os.MkdirAll(s.tablespace, 0o700))
 	require.NoError(s.t, os.Mkdir(filepath.Join(dir, "pg_tblspc"), 0o700))
 	require.NoError(s.t, os.Symlink(s.tablespace, filepath.Join(dir, "pg_tblspc", "16384")))

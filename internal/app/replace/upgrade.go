@@ -278,6 +278,7 @@ func (u *upgrader) describeWork(made string) (err error) {
 	u.upgrade = journal.Upgrade{Made: made, Shared: !u.request.Copy}
 	u.work.Operation = &u.upgrade
 	u.work.Phase = journal.Making
+	u.work.Replacement.Major = u.versions.to
 	u.work.Replacement.SingleCopy = u.AllowSingleCopy
 	return nil
 }

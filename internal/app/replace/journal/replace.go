@@ -70,6 +70,10 @@ func (n *Node) StartWithoutStore(w Work) error { return n.saveWork(w) }
 
 // Abandon cancels a replacement that has not taken effect and puts the old data back.
 func (n *Node) Abandon(ctx context.Context, w Work) (err error) {
+	// After a refusal, the mark below would keep the agent from completing the replacement.
+	if err := n.mayAbandon(); errors.Is(err, admin.ErrRefused) {
+		return err
+	}
 	if w.Void != nil {
 		_, err = n.Void(ctx, w, w.Void.Reason)
 	} else {

@@ -30,10 +30,18 @@ func (u *Undo) Command() string {
 }
 
 func (u *Undo) install(_ context.Context, n *Node, w *Work) error {
-	if err := n.retireOld(*w); err != nil {
+	kept, err := n.keeper.List()
+	if err != nil {
 		return err
 	}
-	err := n.keeper.TakeBack(u.Back)
+	// Once the earlier data has started to move, it is all that the data directory holds. If the node had
+	// no data to retire, a repeated attempt would otherwise retire that data in its place.
+	if slices.ContainsFunc(kept, func(d Former) bool { return d.Number == u.Back }) {
+		if err := n.retireOld(*w); err != nil {
+			return err
+		}
+	}
+	err = n.keeper.TakeBack(u.Back)
 	if errors.Is(err, former.ErrNone) {
 		_, err = n.keeper.Inspect() // An earlier attempt has already moved it.
 	}

@@ -1,6 +1,7 @@
 package journal
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,9 +69,9 @@ func (u *Upgrade) rollBack(ctx context.Context, n *Node, w Work) error {
 	data := n.cfg.Postgres.DataDir
 	upgraded, _ := major.Version(u.Made) // 0 unless pg_upgrade's directory is still there
 	if w.Phase != Making {
-		if upgraded == 0 {
-			upgraded, _ = major.Version(data)
-		}
+		// An interrupted rollback may have deleted the new data. Earlier releases set Major only at the end.
+		placed, _ := major.Version(data)
+		upgraded = cmp.Or(upgraded, w.Replacement.Major, placed)
 		if err := n.moveBack(w); err != nil {
 			return err
 		}
