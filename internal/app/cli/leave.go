@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
@@ -11,7 +10,6 @@ import (
 	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/leave"
 	"github.com/pghad/pghad/internal/app/setup"
-	"github.com/pghad/pghad/internal/clusterstate"
 )
 
 func (a *app) leave() *cobra.Command {
@@ -51,55 +49,31 @@ func (a *app) defaultPlace() (setup.Place, error) {
 	return a.place(placeFlags{file: setup.DefaultFile})
 }
 
-func (a *app) defaultJournal(ctx context.Context) (*leave.Departure, error) {
-	place, err := a.defaultPlace()
-	if err != nil {
-		return nil, err
-	}
-	if err := checkCanHandOver(ctx, place); err != nil {
-		return nil, err
-	}
-	return leave.Load(place)
-}
-
 func (a *app) runLeave(ctx context.Context, yes bool) error {
 	if err := a.checkCanConfirm(yes); err != nil {
 		return err
 	}
-	j, err := a.defaultJournal(ctx)
-	switch {
-	case err != nil:
+	departure, err := a.loadDeparture(ctx)
+	if err != nil {
 		return err
-	case j.Phase == handover.Waiting:
-		return refusal(errors.New("pghad init --existing has not taken over the server yet; repeat it, or abandon it with pghad reset, which leaves the server alone"))
-	case j.Converting():
-		return refusal(errors.New("pghad init --existing is restarting the server; repeat that command to see its result"))
-	case !j.Departing():
-		if err := a.planDeparture(ctx, j, yes); err != nil {
-			return err
-		}
 	}
-	if err := j.Depart(ctx, a.sayLine); err != nil {
-		return &outcomeError{code: ExitUnknown, err: err}
-	}
-	if j.Phase != handover.Left {
-		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%s; pghad still runs the server", j.Failure)}
+	if err := departure.Perform(ctx, ui{app: a, yes: yes}); err != nil {
+		return err
 	}
 	return a.print(fmt.Sprintf("PostgreSQL runs under %s, with the configuration file %s.\n"+
 		"Run sudo pghad reset on the other hosts, whose copies are no longer updated, and stop any proxies.\n"+
-		"You can then remove the package of pghad.\n", j.Service.Unit, j.ConfigFile()))
+		"You can then remove the package of pghad.\n", departure.Service.Unit, departure.ConfigFile()))
 }
 
-// planDeparture prints what leave would do, and prompts.
-func (a *app) planDeparture(ctx context.Context, j *leave.Departure, yes bool) error {
-	plan, err := j.Prepare(ctx)
+func (a *app) loadDeparture(ctx context.Context) (*leave.Departure, error) {
+	place, err := a.defaultPlace()
 	if err != nil {
-		return refusal(err)
+		return nil, err
 	}
-	if err := a.print(clusterstate.Printable(plan)); err != nil || yes {
-		return err
+	if err := handover.CheckHost(ctx, place); err != nil {
+		return nil, err
 	}
-	return a.confirm(ctx, fmt.Sprintf("End the cluster for good, and restart PostgreSQL under %s, without replicas or failover?", j.Service.Unit))
+	return leave.Load(place)
 }
 
 // handover returns the hidden command of the unit that init --existing and leave start.
@@ -107,14 +81,14 @@ func (a *app) handover() *cobra.Command {
 	return &cobra.Command{
 		Use: "handover", Short: "Move the server to or from pghad (internal)", Hidden: true, Args: cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			j, err := a.defaultJournal(cmd.Context())
+			departure, err := a.loadDeparture(cmd.Context())
 			if err != nil {
 				return err
 			}
-			if j.Departing() || j.Phase == handover.Prepared {
-				return j.Run(cmd.Context())
+			if departure.Departing() || departure.Phase == handover.Prepared {
+				return departure.Run(cmd.Context())
 			}
-			conversion, err := convert.Load(j.Place)
+			conversion, err := convert.Load(departure.Place)
 			if err != nil {
 				return err
 			}

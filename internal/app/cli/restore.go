@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/postgres/pitr"
 )
 
@@ -51,23 +51,23 @@ restore, with pghad stopped on every node.`,
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
 			if flags.all && !flags.finish {
-				return &usageError{errors.New("--all requires --finish")}
+				return task.Usage(errors.New("--all requires --finish"))
 			}
 			if flags.allowDataLoss && !flags.finish {
-				return &usageError{errors.New("--allow-data-loss requires --finish")}
+				return task.Usage(errors.New("--allow-data-loss requires --finish"))
 			}
 			if flags.undo || flags.finish {
 				if target != (targetFlags{}) {
-					return &usageError{errors.New("--undo and --finish cannot be combined with a recovery target")}
+					return task.Usage(errors.New("--undo and --finish cannot be combined with a recovery target"))
 				}
 				return endReplacement(cmd.Context(), a, flags, false)
 			}
 			backup, err := target.backup(time.Now())
 			if err != nil {
-				return &usageError{err}
+				return task.Usage(err)
 			}
 			if flags.maxPause <= 0 {
-				return &usageError{errors.New("--max-pause must be positive")}
+				return task.Usage(errors.New("--max-pause must be positive"))
 			}
 			request := replace.RestoreRequest{Backup: backup, WithoutArchive: target.withoutArchive}
 			return runRestore(cmd.Context(), a, flags, request)
@@ -126,32 +126,13 @@ func runRestore(ctx context.Context, a *app, flags replaceFlags, request replace
 	return a.replaceData(ctx, flags, restoreLog, func(cfg *config.Config, options replace.Replacing) error {
 		request.Replacing = options
 		if replace.RestoresOnline(cfg) {
-			return runOnlineRestore(ctx, a, flags, cfg, request)
+			return a.withRemote(ctx, flags, func(remote *replace.Remote) error {
+				return remote.Restore(ctx, cfg, request, flags.maxPause)
+			})
 		}
 		if err := replace.Restore(ctx, cfg, request); err != nil {
 			return err
 		}
 		return a.print("restored; start pghad on this node first, then on the others\n")
 	})
-}
-
-func runOnlineRestore(ctx context.Context, a *app, flags replaceFlags, cfg *config.Config, request replace.RestoreRequest) error {
-	o, err := a.openOnline(ctx, flags.clientFlags)
-	if err != nil {
-		return err
-	}
-	defer o.close()
-	order, err := replace.StageRestore(ctx, cfg, o.cluster.store, o.agents, request)
-	if ctx.Err() != nil {
-		return errInterrupted
-	} else if err != nil {
-		return err
-	}
-	defer a.announceStop(ctx, o.cluster, "").watch(ctx)()
-	order.MaxPause = record.Duration(flags.maxPause)
-	if err := o.execute(ctx, replace.RestorePath, order); err != nil {
-		return err
-	}
-	return a.print("the cluster accepts writes on the restored data. " +
-		"When you no longer need the old data, run sudo pghad restore --finish.\n")
 }

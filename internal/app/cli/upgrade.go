@@ -3,17 +3,15 @@ package cli
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 func (a *app) upgrade() *cobra.Command {
@@ -49,20 +47,20 @@ node, and run --undo on the replica that pghad list names.`,
 			request.AllowDataLoss = flags.allowDataLoss
 			given := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
 			if flags.all && !flags.finish {
-				return &usageError{errors.New("--all requires --finish")}
+				return task.Usage(errors.New("--all requires --finish"))
 			}
 			ending := flags.undo || flags.finish
 			offline := request.Copy || request.BinDir != ""
 			hasUpgradeOptions := offline || request.Check || given("to", "max-pause")
 			switch {
 			case ending && hasUpgradeOptions, flags.undo && flags.allowDataLoss:
-				return &usageError{errors.New("--undo and --finish cannot be combined with other upgrade options")}
+				return task.Usage(errors.New("--undo and --finish cannot be combined with other upgrade options"))
 			case ending:
 				return endReplacement(cmd.Context(), a, flags, true)
 			case given("to") && offline:
-				return &usageError{errors.New("--to cannot be combined with --copy or --bin-dir, which are for an offline upgrade")}
+				return task.Usage(errors.New("--to cannot be combined with --copy or --bin-dir, which are for an offline upgrade"))
 			case given("to") && (order.To <= 0 || flags.maxPause <= 0):
-				return &usageError{errors.New("--to and --max-pause must be positive, as in --to 18 --max-pause 45s")}
+				return task.Usage(errors.New("--to and --max-pause must be positive, as in --to 18 --max-pause 45s"))
 			case given("to"):
 				order.AllowDataLoss = request.AllowDataLoss
 				order.AllowSingleCopy = flags.allowSingleCopy
@@ -70,7 +68,7 @@ node, and run --undo on the replica that pghad list names.`,
 				order.By = a.by()
 				return runOnlineUpgrade(cmd.Context(), a, flags, order, request.Check)
 			case given("max-pause"):
-				return &usageError{errors.New("--max-pause requires --to")}
+				return task.Usage(errors.New("--max-pause requires --to"))
 			}
 			return runUpgrade(cmd.Context(), a, flags, request)
 		}),
@@ -88,52 +86,15 @@ func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order rep
 	if err := a.checkCanConfirm(flags.yes || check); err != nil {
 		return err
 	}
-	o, err := a.openOnline(ctx, flags.clientFlags)
-	if err != nil {
-		return err
-	}
-	defer o.close()
-	console := a.openConsole(ctx, "")
-	defer console.close()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(console.lost, cancel)()
-
-	var plan replace.UpgradePlan
-	if _, err := o.post(ctx, replace.UpgradePath, order, &plan); ctx.Err() != nil {
-		return errInterrupted
-	} else if errors.Is(err, dcs.ErrAmbiguous) {
-		return &outcomeError{code: ExitFailed, err: fmt.Errorf("the rehearsal did not finish, and nothing was changed: %w", err)}
-	} else if err != nil {
-		return err
-	}
-	for _, warning := range plan.Warnings {
-		a.sayf("warning: %s", warning)
-	}
-	pause := time.Duration(plan.Pause)
-	a.sayf("The rehearsal succeeded. Expect clients to wait for about %.0f s.", pause.Seconds())
-	stop := a.announceStop(ctx, o.cluster, "")
-	switch {
-	case pause > flags.maxPause:
-		return &outcomeError{code: ExitRefused, err: fmt.Errorf("the pause would exceed %s; raise --max-pause, and the timeouts of the clients, such as PgBouncer's query_wait_timeout", flags.maxPause)}
-	case check:
-		return a.print("the cluster can be upgraded\n")
-	case !flags.yes:
-		question := fmt.Sprintf("Upgrade the cluster %s from PostgreSQL %d to %d?", o.cluster.cfg.Cluster, plan.From, order.To)
-		if err := console.prompt(ctx, func(ctx context.Context) error { return a.confirm(ctx, question) }); err != nil {
-			return err
-		}
-	}
-	order.Term = plan.Term
-	defer stop.watch(ctx)()
-	if err := o.execute(ctx, replace.UpgradePath, order); err != nil {
-		return err
-	}
-	if err := a.awaitOldWAL(ctx, o.cluster); err != nil {
-		a.sayf("warning: %v; with pgBackRest, do not upgrade the stanza while sudo pghad list shows this warning", err)
-	}
-	steps := slices.Concat(plan.Steps, []string{"When you no longer need the old data, run sudo pghad upgrade --finish."})
-	return a.print(fmt.Sprintf("the cluster accepts writes on PostgreSQL %d, and the primary is collecting planner statistics. Next:\n- %s\n", order.To, strings.Join(steps, "\n- ")))
+	return a.withRemote(ctx, flags, func(remote *replace.Remote) error {
+		console := a.openConsole(ctx, "")
+		defer console.close()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(console.lost, cancel)()
+		remote.UI = consoleUI{remote.UI, console}
+		return remote.Upgrade(ctx, order, check)
+	})
 }
 
 func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r replace.UpgradeRequest) error {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/timectx"
@@ -156,13 +157,13 @@ func (j *Journal[H]) Report(line string) {
 	_ = j.Save(j.Phase) // The handover continues, and Run reports the failure.
 }
 
-// Detach starts the unit that calls Run, and waits for its result, which it loads into j. It calls say
-// for each line of Progress.
-func (j *Journal[H]) Detach(ctx context.Context, say func(line string)) error {
+// Detach starts the unit that calls Run, and waits for its result, which it loads into j. It
+// shows each line of Progress.
+func (j *Journal[H]) Detach(ctx context.Context, ui task.UI) error {
 	if err := j.startUnit(ctx); err != nil {
 		return err
 	}
-	if err := j.awaitUnit(ctx, say); err != nil {
+	if err := j.awaitUnit(ctx, ui); err != nil {
 		return err
 	}
 	_ = j.Place.Systemctl(ctx, "daemon-reload") // This only makes systemd forget the unit, whose file is gone.
@@ -186,7 +187,7 @@ func (j *Journal[H]) startUnit(ctx context.Context) error {
 
 // awaitUnit reloads j until the unit has finished. It stops waiting for a unit that keeps failing,
 // which systemd continues to restart.
-func (j *Journal[H]) awaitUnit(ctx context.Context, say func(line string)) error {
+func (j *Journal[H]) awaitUnit(ctx context.Context, ui task.UI) error {
 	const retryTimeout = 30 * time.Second
 	start := time.Now()
 	said := 0
@@ -203,7 +204,7 @@ func (j *Journal[H]) awaitUnit(ctx context.Context, say func(line string)) error
 		now.Bind(j.Place, j.Host, j.operation)
 		*j = *now
 		for ; said < len(j.Progress); said++ {
-			say(j.Progress[said])
+			ui.Sayf("%s", j.Progress[said])
 		}
 		failing := j.Retrying != "" || state == "activating" // systemd is about to restart the unit
 		switch {
@@ -252,4 +253,17 @@ func (j *Journal[H]) OrFail(err error, next, fallback Phase) Phase {
 	}
 	j.Failure = err.Error()
 	return fallback
+}
+
+// CheckHost returns an error unless a handover can run on this host.
+func CheckHost(ctx context.Context, place setup.Place) error {
+	if !osuser.Privileged() || !place.Managed(ctx) {
+		return task.Usage(errors.New("this command requires sudo, pghad's systemd unit and the configuration file " + setup.DefaultFile))
+	}
+	return nil
+}
+
+// Refusal marks an error that precedes every change.
+func Refusal(err error) error {
+	return task.Refused(fmt.Errorf("%w\nnothing was changed", err))
 }

@@ -15,6 +15,8 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/task"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/pgquote"
 	"github.com/pghad/pghad/internal/postgres/conf"
@@ -66,6 +68,47 @@ func Load(place setup.Place) (*Departure, error) {
 	return d, nil
 }
 
+// Perform runs pghad leave. It plans a departure and prompts, or else resumes an earlier one, and
+// waits for the result.
+func (d *Departure) Perform(ctx context.Context, ui task.UI) error {
+	switch {
+	case d.Phase == handover.Waiting:
+		return handover.Refusal(errors.New("pghad init --existing has not taken over the server yet; repeat it, or abandon it with pghad reset, which leaves the server alone"))
+	case d.Converting():
+		return handover.Refusal(errors.New("pghad init --existing is restarting the server; repeat that command to see its result"))
+	case !d.Departing():
+		if err := d.begin(ctx, ui); err != nil {
+			return err
+		}
+	}
+	if err := d.Detach(ctx, ui); err != nil {
+		return task.Unknown(err)
+	}
+	if d.Phase != handover.Left {
+		return task.Refused(fmt.Errorf("%s; pghad still runs the server", d.Failure))
+	}
+	return nil
+}
+
+// begin shows the plan, prompts, and saves the journal.
+func (d *Departure) begin(ctx context.Context, ui task.UI) error {
+	plan, err := d.plan(ctx)
+	if err != nil {
+		return handover.Refusal(err)
+	}
+	if err := ui.Print(clusterstate.Printable(plan)); err != nil {
+		return err
+	}
+	question := fmt.Sprintf("End the cluster for good, and restart PostgreSQL under %s, without replicas or failover?", d.Service.Unit)
+	if err := ui.Confirm(ctx, question); err != nil {
+		return err
+	}
+	if err := d.Save(handover.Prepared); err != nil {
+		return task.Unknown(err)
+	}
+	return nil
+}
+
 // Step implements handover.Operation.
 func (d *Departure) Step(ctx context.Context) (handover.Phase, error) {
 	switch d.Phase {
@@ -82,16 +125,6 @@ func (d *Departure) Step(ctx context.Context) (handover.Phase, error) {
 
 func (d *Departure) login() handover.Login {
 	return handover.Login{DataDir: d.DataDir, User: d.Superuser, Database: d.Database}
-}
-
-// Depart performs or resumes the departure; see Detach.
-func (d *Departure) Depart(ctx context.Context, say func(line string)) error {
-	if !d.Departing() {
-		if err := d.Save(handover.Prepared); err != nil {
-			return err
-		}
-	}
-	return d.Detach(ctx, say)
 }
 
 // inCluster performs a phase that needs the store. If the phase gives up, the cluster continues, so it

@@ -26,7 +26,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// planner holds what Prepare learns about the node, and the plan that it writes.
+// planner holds what Departure.plan learns about the node, and the plan that it writes.
 type planner struct {
 	*Departure
 	controller pgctl.Config // the node's current configuration
@@ -43,9 +43,9 @@ type planner struct {
 	noticed, changed, remaining handover.Sentences
 }
 
-// Prepare checks that this node can leave, prepares the plain server's configuration, and
-// returns the plan for the operator. The server is not affected until Depart is called.
-func (d *Departure) Prepare(ctx context.Context) (plan string, _ error) {
+// plan checks that this node can leave, prepares the plain server's configuration, and
+// returns the plan for the operator. The server is not affected.
+func (d *Departure) plan(ctx context.Context) (string, error) {
 	p := &planner{Departure: d, staged: map[string]string{}}
 	err := handover.System{Place: d.Place}.WithStore(ctx, func(cfg *config.Config, store dcs.Store) error { return p.inspect(ctx, cfg, store) })
 	if err != nil {

@@ -60,8 +60,8 @@ func (o *Run) archiveRetired(ctx context.Context) {
 	}
 }
 
-// UnarchivedWAL describes WAL of retired data that a running node has not archived, or returns "".
-func UnarchivedWAL(now stored.Cluster) string {
+// unarchivedWAL describes WAL of retired data that a running node has not archived, or returns "".
+func unarchivedWAL(now stored.Cluster) string {
 	for _, m := range now.Members {
 		if i := slices.Index(m.Value.WarningCodes, string(warn.UnarchivedWAL)); i >= 0 && i < len(m.Value.Warnings) {
 			return "on " + m.Name + ", " + m.Value.Warnings[i]

@@ -129,7 +129,7 @@ func survey(ctx context.Context, client *api.Client, now stored.Cluster, to int)
 			err := client.Ask(ctx, peer, http.MethodGet, UpgradePath+"?to="+strconv.Itoa(to), nil, &answers[i])
 			switch {
 			case err != nil:
-				errs[i] = fmt.Errorf("on %s, %w", m.Name, AgentError(err))
+				errs[i] = fmt.Errorf("on %s, %w", m.Name, withoutHTTP(err))
 			case answers[i].Problem != "":
 				errs[i] = fmt.Errorf("on %s, %s", m.Name, answers[i].Problem)
 			}
@@ -146,8 +146,8 @@ func survey(ctx context.Context, client *api.Client, now stored.Cluster, to int)
 	return byNode, ""
 }
 
-// AgentError removes the details of HTTP from the error of a request to UpgradePath or RestorePath.
-func AgentError(err error) error {
+// withoutHTTP removes the details of HTTP from the error of a request to UpgradePath or RestorePath.
+func withoutHTTP(err error) error {
 	status, responded := errors.AsType[*api.StatusError](err)
 	switch {
 	case responded && status.Status == http.StatusNotFound:

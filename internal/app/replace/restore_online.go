@@ -96,10 +96,10 @@ func hasTablespaces(cfg *config.Config) bool {
 	return err != nil || slices.ContainsFunc(entries, func(entry fs.DirEntry) bool { return !entry.IsDir() })
 }
 
-// StageRestore recovers a backup alongside the running primary, lets the operator inspect it, and
+// stageRestore recovers a backup alongside the running primary, lets the operator inspect it, and
 // prompts. It returns the order with which the agent switches to the recovered data. After an error,
 // nothing has changed.
-func StageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, client *api.Client, request RestoreRequest) (order RestoreOrder, err error) {
+func stageRestore(ctx context.Context, cfg *config.Config, store dcs.Store, client *api.Client, request RestoreRequest) (order RestoreOrder, err error) {
 	cfg, host, err := request.Locate(ctx, cfg, store)
 	if err != nil {
 		return order, err

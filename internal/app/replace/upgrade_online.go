@@ -209,7 +209,7 @@ func (o *Run) checkpointAll(ctx context.Context, u *upgrader) error {
 		peer := ha.Peer{Name: name, APIURL: info.APIURL}
 		err := o.node.Peers.Ask(ctx, peer, http.MethodPost, UpgradePath, UpgradeOrder{Checkpoint: checkpoint}, nil)
 		if err != nil {
-			return refused("upgrade", fmt.Sprintf("on %s, %v", name, AgentError(err)))
+			return refused("upgrade", fmt.Sprintf("on %s, %v", name, withoutHTTP(err)))
 		}
 	}
 	return nil
