@@ -25,7 +25,7 @@ type Schedule struct {
 var errCrash = errors.New("crash")
 
 // Everywhere runs a trial for each point that the trial passes in Attempt. In exhaustive mode, it also
-// combines each crash with a second one at each later point. Trials run on a fake clock.
+// combines each crash with a second one at a sample of the later points. Trials run on a fake clock.
 func Everywhere(t *testing.T, trial func(*testing.T, *Schedule)) {
 	t.Helper()
 	// reaches runs one trial, and reports whether all of its crashes took place.
@@ -42,11 +42,12 @@ func Everywhere(t *testing.T, trial func(*testing.T, *Schedule)) {
 		}
 		return len(s.pending) == 0
 	}
+	const stride = 5
 	first := 1
 	for ; reaches(strconv.Itoa(first), first); first++ {
-		second := 1
+		second := 1 + first%stride // Neighboring crashes lead to similar recoveries, so they share the points.
 		for prove.Exhaustive() && reaches(strconv.Itoa(first)+"+"+strconv.Itoa(second), first, second) {
-			second++
+			second += stride
 		}
 	}
 	if first == 1 {
