@@ -48,7 +48,7 @@ func (c *Command) Run(ctx context.Context) (err error) {
 	j := c.journal
 	if j.Phase == handover.Left {
 		c.hasLeft = true
-		j.Clear()
+		j.clear()
 	}
 	arguments := handover.Digest(cluster)
 	hasOtherArguments := j.Phase != "" && j.Phase != handover.Configuring && j.Arguments != arguments
@@ -103,7 +103,7 @@ func (c *Command) convert(ctx context.Context) error {
 	}
 	if c.journal.Phase != handover.Waiting {
 		if err := c.configure(ctx, plan); err != nil {
-			errDiscard := c.journal.Discard()
+			errDiscard := c.journal.discard()
 			errExtras := c.Place.RemoveAgentExtras()
 			return errors.Join(err, errDiscard, errExtras)
 		}
@@ -133,7 +133,7 @@ func (c *Command) inspect(ctx context.Context) (*Plan, error) {
 			return nil, fmt.Errorf("%s already exists, so this host is a node of a cluster", c.Place.File)
 		}
 	}
-	plan, err := j.Inspect(ctx, c.Request)
+	plan, err := j.inspect(ctx, c.Request)
 	if err != nil {
 		return nil, err
 	}

@@ -58,16 +58,16 @@ func Load(place setup.Place) (*Conversion, error) {
 	return c, nil
 }
 
-// Discard removes the journal and the node's files in the phase Configuring.
-func (c *Conversion) Discard() error {
+// discard removes the journal and the node's files in the phase Configuring.
+func (c *Conversion) discard() error {
 	if err := c.Place.Discard(); err != nil {
 		return err
 	}
 	return c.Host.RemoveSystemFile(c.Path())
 }
 
-// Clear forgets a completed departure, so that the server can be converted again. It saves nothing.
-func (c *Conversion) Clear() {
+// clear forgets a completed departure, so that the server can be converted again. It saves nothing.
+func (c *Conversion) clear() {
 	former := c.Journal
 	*c = Conversion{}
 	c.DataDir = former.DataDir

@@ -75,9 +75,9 @@ func (p *Plan) number(name string) int {
 
 func (p *Plan) major() int { return p.number("server_version_num") / 10000 }
 
-// Inspect plans the conversion of the running server, and completes the journal without saving it. It
+// inspect plans the conversion of the running server, and completes the journal without saving it. It
 // changes nothing, and returns all obstacles at once.
-func (c *Conversion) Inspect(ctx context.Context, request Request) (_ *Plan, err error) {
+func (c *Conversion) inspect(ctx context.Context, request Request) (_ *Plan, err error) {
 	p := &Plan{Request: request, parameters: map[string]string{}}
 	if c.DataDir, err = findServer(cmp.Or(c.Place.DataDir, c.DataDir)); err != nil {
 		return nil, err

@@ -228,8 +228,12 @@ func TestInterruptedReplacement(t *testing.T) {
 	t.Parallel()
 	for name, c := range scenarios {
 		for _, plan := range [][2]string{
-			{"start", "start"}, {"start", "cancel"}, {"start", "failover"},
-			{"cancel", "start"}, {"failover", "start"}, {"failover", "cancel"},
+			{"start", "start"},
+			{"start", "cancel"},
+			{"start", "failover"},
+			{"cancel", "start"},
+			{"failover", "start"},
+			{"failover", "cancel"},
 		} {
 			t.Run(name+"/"+plan[0]+" then "+plan[1], func(t *testing.T) {
 				t.Parallel()

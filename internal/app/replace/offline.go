@@ -136,7 +136,7 @@ func (r *replacer) undo(ctx context.Context, upgrade bool) error {
 		// If an earlier restore took effect before the one that was just canceled, continue and
 		// undo that restore too.
 		if _, err := r.node.UndoTarget(false); work.Replacement.Cause != record.GenerationRestored || !r.node.Restored() || err != nil {
-			return nil // the node has the data from before the first restore
+			return nil //nolint:nilerr // the node has the data from before the first restore
 		}
 	}
 	back, err := r.node.UndoTarget(upgrade)
