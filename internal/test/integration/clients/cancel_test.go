@@ -56,6 +56,7 @@ func (c *cluster) requireProtection(want bool) {
 
 // TestCanceledCommitsSurvive cuts the primary off from its standbys, with and without the module.
 func TestCanceledCommitsSurvive(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "applications")
 	c := startCluster(t)
 	failover := func() {
@@ -93,6 +94,7 @@ func TestCanceledCommitsSurvive(t *testing.T) {
 }
 
 func TestSwitchoversUnderCancels(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "applications")
 	c := startCluster(t)
 	c.requireProtection(true)
@@ -109,6 +111,7 @@ func TestSwitchoversUnderCancels(t *testing.T) {
 
 // TestWaitingCommitsFillEverySlot takes the standbys away, and keeps their members of the store.
 func TestWaitingCommitsFillEverySlot(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "applications")
 	c := startCluster(t)
 	c.requireProtection(true)

@@ -22,6 +22,7 @@ import (
 // recommended settings end the wait, that the default string does not, and that pghad dsn continues
 // to list the host.
 func TestDeadHost(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "applications")
 	c := startCluster(t)
 	primary := c.awaitHealthy()

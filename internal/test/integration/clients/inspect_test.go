@@ -18,6 +18,7 @@ import (
 
 // TestInspect compares the results of admin.Inspect with the output of pghad list and pghad why.
 func TestInspect(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "applications")
 	c := startCluster(t)
 	target, err := agent.Open(t.Context(), c.File("n2"))

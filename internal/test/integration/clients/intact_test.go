@@ -56,10 +56,12 @@ func (c *busyCluster) undo() {
 }
 
 func TestUpgradeKeepsEverything(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	for _, major := range []int{15, 17} {
 		for i := range *repeats {
 			t.Run(fmt.Sprint(major, "-", i), func(t *testing.T) {
+				t.Parallel()
 				c := startBusy(t, layout{major: major})
 				c.upgradeOnline()
 				c.finish("upgrade")
@@ -70,6 +72,7 @@ func TestUpgradeKeepsEverything(t *testing.T) {
 
 // TestUpgradeAfterUndo upgrades twice from the same data, so both upgrades archive a timeline 1.
 func TestUpgradeAfterUndo(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startBusy(t, layout{major: 15})
 	_ = c.event(func(*traffic.Traffic) { // An offline upgrade disconnects the clients.
@@ -89,6 +92,7 @@ func TestUpgradeAfterUndo(t *testing.T) {
 }
 
 func TestUpgradeWithPgBackRest(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startBusy(t, layout{major: 17, pgBackRest: true, cloneCommand: true})
 	c.upgradeOnline()
@@ -98,6 +102,7 @@ func TestUpgradeWithPgBackRest(t *testing.T) {
 
 // TestUpgradeDetectsWrites modifies a table while pg_upgrade runs the old version, and then the new one.
 func TestUpgradeDetectsWrites(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startBusy(t, layout{major: 17, inPlace: true})
 	upgradeWithWrite := func(step string, options ...string) (primary string, _ error) {
@@ -141,6 +146,7 @@ func advice(t *testing.T, message, verb string) string {
 // TestUpgradeChecksEveryNode gives one replica problems that the primary does not have, and then
 // upgrades while the archive is unavailable.
 func TestUpgradeChecksEveryNode(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startBusy(t, layout{major: 15})
 	replica := replicasOf(c.awaitSettled().Leader)[0]
@@ -172,12 +178,14 @@ func TestUpgradeChecksEveryNode(t *testing.T) {
 	c.awaitOldWAL()
 }
 
-// TestUpgradeOfEarlierRelease finishes and undoes an upgrade that d38a32e7 has made.
-func TestUpgradeOfEarlierRelease(t *testing.T) {
+// TestUpgradeOfLastRelease finishes and undoes an upgrade that the last release has made.
+func TestUpgradeOfLastRelease(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
-	earlier := testbed.BuildRelease(t, "d38a32e7")
+	earlier := testbed.BuildRelease(t, testbed.LastRelease)
 	for action, version := range map[string]int{"finish": newMajor, "undo": oldMajor} {
 		t.Run(action, func(t *testing.T) {
+			t.Parallel()
 			l := layout{binary: earlier, archive: true}
 			c := &busyCluster{cluster: startOld(t, l, 1), t: t, layout: l}
 			clients, old := c.startTraffic(), c.branch("")
@@ -202,6 +210,7 @@ func TestUpgradeOfEarlierRelease(t *testing.T) {
 
 // TestRestoreKeepsEverything also follows both kinds of advice for the subscription.
 func TestRestoreKeepsEverything(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	repair := func(c *busyCluster, output string) {
 		if !assert.Equal(c.t, "f", c.sql("SELECT subenabled FROM pg_subscription")) {
@@ -215,6 +224,7 @@ func TestRestoreKeepsEverything(t *testing.T) {
 	}
 	const slot = "SELECT pg_create_physical_replication_slot('consumer')"
 	t.Run("online", func(t *testing.T) {
+		t.Parallel()
 		c := startBusy(t, layout{major: 17, inPlace: true})
 		c.sql(slot)
 		require.NoError(t, c.event(func(clients *traffic.Traffic) {
@@ -231,6 +241,7 @@ func TestRestoreKeepsEverything(t *testing.T) {
 		c.finish("restore")
 	})
 	t.Run("offline", func(t *testing.T) {
+		t.Parallel()
 		c := startBusy(t, layout{major: 17})
 		c.sql(slot)
 		_ = c.event(func(clients *traffic.Traffic) { // Requests fail while no agent runs.

@@ -87,6 +87,7 @@ func TestProxySessions(t *testing.T) {
 // TestProxyEndsSessionsOnlyOnADeadHost stalls a COPY on a healthy primary, and then kills all hosts,
 // so that no successor ends the sessions.
 func TestProxyEndsSessionsOnlyOnADeadHost(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "applications")
 	c, ctx := startCluster(t), t.Context()
 	url := c.startProxy()("pgx")

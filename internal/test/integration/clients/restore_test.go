@@ -52,6 +52,7 @@ func (c *cluster) restore() float64 {
 
 // TestRestorePause verifies that no query fails, and prints the wait of the clients.
 func TestRestorePause(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	for _, megabytes := range []int{0, 1 << 10} {
 		if !*large && megabytes > 0 {
@@ -145,6 +146,7 @@ func TestRestoreChangesNothingUntilConfirmed(t *testing.T) {
 
 // TestRestoreLosesPrimary verifies that a later term makes a confirmed restore void.
 func TestRestoreLosesPrimary(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startLayout(t, layout{archive: true})
 	c.backUp()

@@ -30,6 +30,7 @@ import (
 // Open connections and cached addresses can hide the damage, so the test then restarts the agents,
 // restarts the routes, and kills the primary's host. Every route must accept writes after each step.
 func TestRoutesAfterProcedures(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "applications")
 	for name, procedure := range map[string]func(*applicationHost){
 		"certificates": func(h *applicationHost) { h.rotate("certificates") },

@@ -108,6 +108,7 @@ func TestSmallUpgrade(t *testing.T) {
 // TestUpgradePause verifies that no query fails. It prints the wait of the clients, its prediction, and the
 // time for the same upgrade by hand.
 func TestUpgradePause(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	for _, size := range []struct {
 		name            string
@@ -142,6 +143,7 @@ func TestUpgradePause(t *testing.T) {
 
 // TestUpgradeRefusals verifies that an upgrade that cannot work stops nothing.
 func TestUpgradeRefusals(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startOld(t, layout{witness: true}, 1)
 	const started = "SELECT pg_postmaster_start_time()"
@@ -191,6 +193,7 @@ func TestUpgradeRefusals(t *testing.T) {
 
 // TestUpgradeWarns verifies that the operator sees the warnings of a pg_upgrade that succeeds.
 func TestUpgradeWarns(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startOld(t, layout{}, 1)
 	c.sql("CREATE INDEX depends_on_unicode ON t1 (lower(note COLLATE pg_c_utf8))")
@@ -204,6 +207,7 @@ func TestUpgradeWarns(t *testing.T) {
 
 // TestUpgradeRollsBack kills pg_upgrade at several steps, and then lets it hang.
 func TestUpgradeRollsBack(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startOld(t, layout{}, 10)
 	for _, fault := range []struct {
@@ -233,6 +237,7 @@ func TestUpgradeRollsBack(t *testing.T) {
 
 // TestUpgradeLosesPrimary kills the primary's host at each step.
 func TestUpgradeLosesPrimary(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startOld(t, layout{}, 10)
 	for i, step := range append(stepsBefore, stepsAfter[0]) {
@@ -256,6 +261,7 @@ func TestUpgradeLosesPrimary(t *testing.T) {
 
 // TestUpgradeLosesOnlyCopy loses the primary's host for good while it has the only upgraded data.
 func TestUpgradeLosesOnlyCopy(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startOld(t, layout{}, 1)
 	clients := c.startTraffic()
@@ -280,10 +286,12 @@ func TestUpgradeLosesOnlyCopy(t *testing.T) {
 
 // TestUpgradeLosesReplica kills the host of each replica at each step.
 func TestUpgradeLosesReplica(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "procedures")
 	for _, step := range slices.Concat(stepsBefore[:2], stepsBefore[4:], stepsAfter) { // The others are within pg_upgrade.
 		for _, replica := range replicasOf("n1") {
 			t.Run(replica+" "+step, func(t *testing.T) {
+				t.Parallel()
 				c := startOld(t, layout{}, 1)
 				clients := c.startTraffic()
 				wait := c.runUntil("n1", step, "n1", upgradeCommand...)
@@ -309,6 +317,9 @@ func TestUpgradeLosesReplica(t *testing.T) {
 // TestUpgradeWithSubscriber verifies that a subscriber with a failover slot receives every row.
 func TestUpgradeWithSubscriber(t *testing.T) {
 	prove.Only(t, "procedures")
+	if testbed.Delegate(t) {
+		return
+	}
 	c := startOld(t, layout{}, 1)
 	c.Must("n1", "edit-config", "--yes", "--pg", "wal_level=logical")
 	c.Must("n1", "restart", "--yes")

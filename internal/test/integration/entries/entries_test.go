@@ -35,6 +35,7 @@ var nodes = []string{first, "b", "c"}
 // TestEntryPoints judges each way of creating a cluster. The conversion by pghad init --existing needs
 // systemd, so the package lifecycle passes that one to the same judge.
 func TestEntryPoints(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "entries")
 	for _, entry := range []struct {
 		name   string
@@ -50,6 +51,7 @@ func TestEntryPoints(t *testing.T) {
 		{"ha.Instance", func(s *site) { s.embed("ha.Instance"); s.writeLibraryFiles() }},
 	} {
 		t.Run(entry.name, func(t *testing.T) {
+			t.Parallel()
 			s := newSite(t)
 			entry.create(s)
 			s.judge()

@@ -6,12 +6,16 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // TestEmptyReplicaStartsFirst starts a replica that has lost its data while the store is down, on a
 // host that also has a newer PostgreSQL. The replica must change to the cluster's binaries by itself.
 func TestEmptyReplicaStartsFirst(t *testing.T) {
 	prove.Only(t, "lifecycle")
+	if testbed.Delegate(t) {
+		return
+	}
 	c := newCluster(t, newContainers(t, newImage(t, ""), 0), 0)
 	c.layout = layoutServers
 	c.create()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/pghad/pghad/internal/test/integration/entries"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // dormantRules admit more clients once the server listens on the network or offers TLS.
@@ -23,9 +24,13 @@ host all all 0.0.0.0/0 trust`
 // TestConversionAdmitsNobodyNew tries the same logins before a conversion, after it, and after the
 // server has left the cluster again.
 func TestConversionAdmitsNobodyNew(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "existing")
 	for _, listen := range []string{"localhost", "0.0.0.0"} {
 		t.Run(listen, func(t *testing.T) {
+			if testbed.Delegate(t) {
+				return
+			}
 			o := newOperator(t)
 			db1, db2, db3 := o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("db3", 13)
 			o.script(db1, existingSQL+`cd /etc/postgresql/15/main

@@ -7,11 +7,15 @@ import (
 
 	"github.com/pghad/pghad/internal/test/integration/entries"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // TestConvertedServerIsSafe is the case of TestEntryPoints for pghad init --existing.
 func TestConvertedServerIsSafe(t *testing.T) {
 	prove.Only(t, "existing")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, db2, db3 := o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("db3", 13)
 	o.script(db1, existingSQL+`cd /etc/postgresql/15/main

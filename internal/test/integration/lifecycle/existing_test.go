@@ -100,6 +100,9 @@ func (o *operator) cutPower(n *node) {
 // TestExistingServer converts a production server on Debian, operates the cluster, and leaves pghad.
 func TestExistingServer(t *testing.T) {
 	prove.Only(t, "existing")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	o.prepareImage(`rm -r usr/lib/postgresql/15; ln -s "$1/postgres/15" usr/lib/postgresql
 		ln -s "$1/pgbackrest/usr/bin/pgbackrest" usr/bin; chroot . install -d -o postgres -g postgres /var/log/pgbackrest
@@ -210,6 +213,9 @@ func (o *operator) restoreConverted() {
 // TestExistingInterrupted lets a conversion fail at each step. The database must serve after each.
 func TestExistingInterrupted(t *testing.T) {
 	prove.Only(t, "existing")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, _, db3 := o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("db3", 13)
 	o.script(db1, existingSQL+`psql -c "ALTER SYSTEM SET listen_addresses = '*'"; echo 'host all orders 10.0.0.0/24 md5' >>/etc/postgresql/15/main/pg_hba.conf`)
@@ -298,6 +304,9 @@ func TestExistingInterrupted(t *testing.T) {
 // directory. It has a standby, and the cluster gets a witness.
 func TestExistingByHand(t *testing.T) {
 	prove.Only(t, "existing")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, db2, w := o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("w", 13)
 	w.witness = true
@@ -339,6 +348,9 @@ func TestExistingByHand(t *testing.T) {
 // run the last release, and neither may become a primary.
 func TestLeave(t *testing.T) {
 	prove.Only(t, "existing")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, db2, db3 := o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("db3", 13)
 	o.must(db3, "systemctl", "set-property", "pghad", "MemoryMax=1G")

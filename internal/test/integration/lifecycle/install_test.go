@@ -23,9 +23,12 @@ const stopDefaultCluster = "systemctl disable --now postgresql && systemctl stop
 // hosts, as a user with sudo at a terminal. It then restores the store from a snapshot, adds a
 // fourth node, reboots the first three, and writes through a failover.
 //
-// The tests in this file are not parallel, because they all use the addresses in README.md.
+// Each test in this file has its own process, because they all use the addresses in README.md.
 func TestInstallation(t *testing.T) {
 	prove.Only(t, "package")
+	if testbed.Delegate(t) {
+		return
+	}
 	c := newStockCluster(t)
 	for range 3 {
 		c.nodes = append(c.nodes, c.newPackagedHost())
@@ -112,6 +115,9 @@ postgres:
 // the hardening settings, reboots, and removes the package.
 func TestPackage(t *testing.T) {
 	prove.Only(t, "package")
+	if testbed.Delegate(t) {
+		return
+	}
 	testbed.Need(t, "lintian", "scripts/install-deps package")
 	c := newStockCluster(t)
 	require.NoError(t, shell(t.Context(), `lintian --allow-root --fail-on error "$1"`, *debFlag))

@@ -11,12 +11,16 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
 // TestSubscriberCost prints the figures in docs/benchmarks.md. It verifies only that changes arrive.
 func TestSubscriberCost(t *testing.T) {
 	prove.Only(t, "logical")
+	if testbed.Delegate(t) {
+		return
+	}
 	p := newPublisher(t, newImage(t, ""))
 	var bare, withSlot []time.Duration
 	for range 2 { // alternate, so that a drift of the machine affects both
@@ -51,7 +55,7 @@ func median(values []time.Duration) time.Duration {
 // switchoverPauses returns the longest time without a commit in each of several switchovers.
 func (p *publisher) switchoverPauses(ready func()) (pauses []time.Duration) {
 	config := p.dsn()
-	for range 6 {
+	for range *switchoversFlag {
 		ready()
 		ctx, cancel := context.WithCancel(p.t.Context())
 		var writer sync.WaitGroup

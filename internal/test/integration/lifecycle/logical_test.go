@@ -16,12 +16,14 @@ import (
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/test/mutant"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 var (
-	majorFlag  = flag.Int("major", lastMajor, "PostgreSQL version of the logical replication tests")
-	faultsFlag = flag.Int("faults", 30, "number of faults in TestSubscriber")
-	seedFlag   = flag.Uint64("seed", 1, "seed of TestSubscriber")
+	majorFlag       = flag.Int("major", lastMajor, "PostgreSQL version of the logical replication tests")
+	faultsFlag      = flag.Int("faults", 30, "number of faults in TestSubscriber")
+	switchoversFlag = flag.Int("switchovers", 6, "number of switchovers in each series of TestSubscriberCost")
+	seedFlag        = flag.Uint64("seed", 1, "seed of TestSubscriber")
 )
 
 // TestSubscriber verifies that a subscriber has exactly the primary's rows after each of a series of
@@ -29,6 +31,9 @@ var (
 // switchover that abandons the slot.
 func TestSubscriber(t *testing.T) {
 	prove.Only(t, "logical")
+	if testbed.Delegate(t) {
+		return
+	}
 	p := newPublisher(t, newImage(t, ""))
 	p.subscribe("ledger", "failover = true")
 	faults := []struct {
@@ -91,6 +96,9 @@ func (c *cluster) verifyLostSlot(name string) {
 // confirms the primary's own position.
 func TestSubscriberDetectsPhantoms(t *testing.T) {
 	prove.Only(t, "logical")
+	if testbed.Delegate(t) {
+		return
+	}
 	defect, err := mutant.Read(repository + "/ha/hatest/testdata/mutants/own-position-confirmed.patch")
 	require.NoError(t, err)
 	overlay, err := defect.Overlay(t.TempDir(), repository)

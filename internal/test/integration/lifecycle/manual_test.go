@@ -15,6 +15,7 @@ import (
 
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -58,12 +59,16 @@ var manualParts = []struct {
 }
 
 // TestManual runs the commands of manualPages and manualRunbooks as they are written, as a user with
-// sudo at a terminal, while a client writes. The parts are not parallel, because they all use the
+// sudo at a terminal, while a client writes. Each part has its own process, because they all use the
 // addresses in those pages.
 func TestManual(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "manual")
 	for _, part := range manualParts {
 		t.Run(part.name, func(t *testing.T) {
+			if testbed.Delegate(t) {
+				return
+			}
 			o := newOperator(t)
 			part.run(o)
 			count := 0

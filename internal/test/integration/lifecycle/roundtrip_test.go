@@ -53,6 +53,9 @@ type roundTrip struct {
 // server again. The commands must name everything that they change.
 func TestRoundTripOnDebian(t *testing.T) {
 	prove.Only(t, "existing")
+	if testbed.Delegate(t) {
+		return
+	}
 	r := newRoundTrip(t, packaging{
 		unit:      defaultUnit + ".service",
 		receiver:  "pg_receivewal@15-main.service",
@@ -67,6 +70,9 @@ func TestRoundTripOnDebian(t *testing.T) {
 // packages for Red Hat.
 func TestRoundTripOnPGDG(t *testing.T) {
 	prove.Only(t, "existing")
+	if testbed.Delegate(t) {
+		return
+	}
 	r := newRoundTrip(t, packaging{
 		unit:      "postgresql-17.service",
 		receiver:  "wal-receiver.service",

@@ -21,6 +21,9 @@ var upgradesFlag = flag.Int("upgrades", 1, "number of upgrades in TestProcedures
 // while clients write through pgxha and PgBouncer.
 func TestProceduresFailNoQuery(t *testing.T) {
 	prove.Only(t, "manual")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	o.prepareImage(`ln -s "$1/postgres/17" usr/lib/postgresql`)
 	o.major = 17
@@ -79,6 +82,9 @@ func (o *operator) startPgBouncer(n *node) (direct, pooled string) {
 // must come back after a crash, and reach the primary that has taken over meanwhile.
 func TestApplicationHost(t *testing.T) {
 	prove.Only(t, "manual")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, db2, _ := o.createCluster()
 	app := o.installHost("app", 20)

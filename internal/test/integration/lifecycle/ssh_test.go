@@ -6,11 +6,15 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // TestSSH creates a cluster and replaces all its credentials with --ssh, including failures on the way.
 func TestSSH(t *testing.T) {
 	prove.Only(t, "manual")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, db2, db3 := o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("db3", 13)
 	fails := func(line, code string) string { return o.typeLine(db1, line+"; test $? = "+code) }
@@ -64,6 +68,9 @@ func TestSSH(t *testing.T) {
 // TestRotateExpiredCertificates renews the certificates of a cluster that they have stopped.
 func TestRotateExpiredCertificates(t *testing.T) {
 	prove.Only(t, "manual")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, _, _ := o.createCluster()
 	o.stop(o.primaryLast()...)

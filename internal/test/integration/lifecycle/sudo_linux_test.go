@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 const (
@@ -71,6 +72,9 @@ func TestSudoCommandsAreCovered(t *testing.T) {
 // that only root can enter, so any access there is root's.
 func TestSudoDistrustsPostgres(t *testing.T) {
 	prove.Only(t, "manual")
+	if testbed.Delegate(t) {
+		return
+	}
 	o := newOperator(t)
 	db1, _, _ := o.createCluster()
 	o.must(db1, "sh", "-ec", `cd /var/lib/postgresql; pghad bundle db1 --bundles /root; mkdir -m 700 /private; mkdir bin; : >ran

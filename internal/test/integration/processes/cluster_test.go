@@ -43,7 +43,7 @@ const (
 )
 
 // slots limits the number of concurrent clusters, because each has ten or more processes.
-var slots = make(chan struct{}, 2)
+var slots = make(chan struct{}, 3)
 
 // TestMain runs the tests in a private network namespace and reaps the orphaned processes of killed
 // nodes.

@@ -17,6 +17,7 @@ import (
 // TestMigrationAdmitsNobodyNew tries the same logins and API requests under Patroni and under pghad.
 // The nodes use 127.0.0.1, and every other loopback address stands for another host.
 func TestMigrationAdmitsNobodyNew(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "patroni")
 	s := newSite(t, func(server, api map[string]any) {
 		server["pg_hba"] = []string{

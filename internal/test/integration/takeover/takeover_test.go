@@ -29,6 +29,7 @@ func TestMain(m *testing.M) {
 // then completes it. Only the restart of the primary interrupts clients, no acknowledged row is
 // lost, and no node is re-cloned.
 func TestTakeOver(t *testing.T) {
+	t.Parallel()
 	prove.Only(t, "patroni")
 	s := newSite(t)
 	a, b, c := s.node("a"), s.node("b"), s.node("c")
