@@ -400,6 +400,14 @@ func (c *Cluster) databaseNodes() []*clusterNode {
 	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *clusterNode) bool { return n.witness })
 }
 
+// Servers returns the names of the nodes that are not witnesses.
+func (c *Cluster) Servers() (names []string) {
+	for _, node := range c.databaseNodes() {
+		names = append(names, node.name)
+	}
+	return names
+}
+
 // Addresses returns the host:port of every PostgreSQL server.
 func (c *Cluster) Addresses() (addresses []string) {
 	for _, node := range c.databaseNodes() {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 )
 
@@ -71,6 +72,23 @@ func (c *Cluster) Backend(name, pid string) (Process, error) {
 // kills the agent and returns an error.
 func (c *Cluster) StopAgent(ctx context.Context, name string) error {
 	return c.onAgent(name, func(n *clusterNode) error { return n.process.stop(ctx) })
+}
+
+// KillHost kills a node of a cluster on a Net. Its address stays silent, as that of a dead host does,
+// until reconnect is called. The other given nodes are killed at the same time, but stay connected.
+func (c *Cluster) KillHost(ctx context.Context, name string, others ...string) (reconnect func() error, err error) {
+	if reconnect, err = c.cfg.Net.Cut(ctx, Cut{From: []string{name}}); err != nil {
+		return nil, err
+	}
+	victims := append([]string{name}, others...)
+	errs := make([]error, len(victims))
+	var kills sync.WaitGroup
+	for i, victim := range victims {
+		kills.Go(func() { errs[i] = c.KillNode(victim) })
+	}
+	kills.Wait()
+	// The store client may be connected to the silent host.
+	return reconnect, errors.Join(errors.Join(errs...), c.CloseClient())
 }
 
 // LoseDisk deletes the agent's state directory and, if data is true, the data directory. The node

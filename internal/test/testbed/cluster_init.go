@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,35 @@ import (
 
 	"github.com/goccy/go-yaml"
 )
+
+// NewInitCluster creates a cluster from `pghad init` without starting it, for a test that uses many
+// clusters in turn. The cluster has its own directory and Net, and WAL segments of 1 MB. The configure
+// function completes the configuration. The caller must call Destroy.
+func NewInitCluster(ctx context.Context, configure func(*ClusterConfig) error) (c *Cluster, err error) {
+	cfg := ClusterConfig{Init: true, Store: &Store{Kind: StoreEmbedded}, Env: []string{"PGHAD_INITDB_ARGUMENTS=--wal-segsize=1"}}
+	if cfg.Dir, err = MakeDir("pghad-cluster-"); err != nil {
+		return nil, err
+	}
+	if cfg.Net, err = NewNet(ctx); err != nil {
+		return nil, errors.Join(err, RemoveAll(cfg.Dir))
+	}
+	if err = configure(&cfg); err == nil {
+		c, err = NewCluster(cfg)
+	}
+	if err != nil {
+		return nil, errors.Join(err, cfg.Net.Close(), RemoveAll(cfg.Dir))
+	}
+	return c, nil
+}
+
+// Destroy kills a cluster from NewInitCluster, and removes its network and its files. It does nothing
+// if c is nil.
+func (c *Cluster) Destroy(ctx context.Context) error {
+	if c == nil {
+		return nil
+	}
+	return errors.Join(c.Kill(), c.cfg.Net.Close(), Sweep(ctx, c.cfg.Dir))
+}
 
 // initNodes creates the nodes' files with `pghad init` and `pghad join`, and then adds the settings
 // that a Cluster relies on.

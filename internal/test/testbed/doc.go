@@ -5,7 +5,7 @@
 // testing. Each also has a test helper that starts the server, stops it at cleanup, and reports a
 // skip if the program is not installed.
 //
-// A Cluster is a set of pghad nodes on a Store of any kind. Cluster.AwaitReady waits until it is
+// A Cluster is a set of pghad nodes on a Store of any kind. Cluster.AwaitHealthy waits until it is
 // healthy. CheckHealthy defines that condition in terms of the cluster's records.
 //
 // A Net gives each server its own simulated host, whose links can be cut (Net.Cut) or delayed

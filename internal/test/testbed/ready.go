@@ -1,6 +1,7 @@
 package testbed
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -117,29 +118,28 @@ func (c *Cluster) Records(ctx context.Context) (stored.Cluster, error) {
 	return clusterstate.Read(ctx, store, c.keys)
 }
 
-// Launch starts every node and waits like AwaitReady. It fails early if an agent exits.
-func (c *Cluster) Launch(ctx context.Context, mode quorum.Mode) (stored.Cluster, error) {
-	if err := c.Start(); err != nil {
-		return stored.Cluster{}, err
-	}
-	return c.awaitReady(ctx, mode, func() error {
-		for _, name := range c.cfg.Names {
-			if !c.AgentRuns(name) {
-				return FinalError{fmt.Errorf("the agent of %s exited: %s", name, c.LogTail(name))}
-			}
-		}
-		return nil
-	})
+// Goal describes the healthy cluster that AwaitHealthy waits for. The zero value requires only that
+// the records show all nodes in quorum mode; see CheckHealthy.
+type Goal struct {
+	Mode   quorum.Mode
+	Nodes  int    // the number of nodes, if not all of them run
+	Leader string // the leader, if it matters
+	// Sessions requires that the servers confirm the records to a client of Target.
+	Sessions bool
+	// Check is an additional condition. It is called only if all others hold.
+	Check func(context.Context, stored.Cluster) error
+	// Interval is the time between checks. The default is 50 ms.
+	Interval time.Duration
+
+	// These options end the wait with an error as soon as an agent has exited or a node is preserved.
+	FailOnExit, FailOnPreserved bool
 }
 
-// AwaitReady waits until both the records (see CheckHealthy) and the servers show a healthy cluster
-// in the given mode, and returns the records. Clients can then connect with Target. On timeout, the
+// AwaitHealthy waits until the cluster meets the goal, and returns the records. On timeout, the
 // error describes what was missing.
-func (c *Cluster) AwaitReady(ctx context.Context, mode quorum.Mode) (stored.Cluster, error) {
-	return c.awaitReady(ctx, mode, func() error { return nil })
-}
-
-func (c *Cluster) awaitReady(ctx context.Context, mode quorum.Mode, checkAgents func() error) (r stored.Cluster, err error) {
+func (c *Cluster) AwaitHealthy(ctx context.Context, goal Goal) (r stored.Cluster, err error) {
+	goal.Mode = cmp.Or(goal.Mode, quorum.ModeQuorum)
+	goal.Nodes = cmp.Or(goal.Nodes, len(c.nodes))
 	target := c.Target()
 	target.ConnectTimeout = time.Second // on a busy host, a restarted server gets many connections at once
 	looker, err := workload.NewLooker(target)
@@ -147,33 +147,76 @@ func (c *Cluster) awaitReady(ctx context.Context, mode quorum.Mode, checkAgents 
 		return r, err
 	}
 	defer looker.Close()
-	err = Until(ctx, 50*time.Millisecond, "the cluster to be healthy", func(ctx context.Context) error {
-		if err := checkAgents(); err != nil {
+	err = Until(ctx, cmp.Or(goal.Interval, 50*time.Millisecond), "the cluster to be healthy", func(ctx context.Context) (err error) {
+		for _, name := range c.cfg.Names {
+			if goal.FailOnExit && !c.AgentRuns(name) {
+				return FinalError{fmt.Errorf("the agent of %s exited: %s", name, c.LogTail(name))}
+			}
+		}
+		if r, err = c.Records(ctx); err != nil {
 			return err
 		}
-		var err error
-		if r, err = c.Records(ctx); err == nil {
-			err = CheckHealthy(r, len(c.nodes), mode)
-		}
-		if err != nil {
+		if err := goal.checkRecords(r); err != nil {
 			return err
 		}
-		leader := r.Leader.Holder
-		if err := c.createClientRole(ctx, leader); err != nil {
-			return err
+		if goal.Sessions {
+			if err := c.checkSessions(ctx, looker, r); err != nil {
+				return err
+			}
 		}
-		primary, err := workload.HealthyPrimary(looker.Look(ctx))
-		switch counted := map[bool]int{true: len(r.Quorum.Value.Members)}[mode != quorum.ModeAsync]; {
-		case err != nil:
-			return err
-		case primary.Node != leader:
-			return fmt.Errorf("the leader is %s, but %s accepts writes", leader, primary.Node)
-		case primary.Counted != counted:
-			return fmt.Errorf("%s has %d synchronous standbys, want %d", leader, primary.Counted, counted)
+		if goal.Check == nil {
+			return nil
 		}
-		return nil
+		return goal.Check(ctx, r)
 	})
 	return r, err
+}
+
+func (g Goal) checkRecords(r stored.Cluster) error {
+	for _, member := range r.Members {
+		if why := member.Value.Preserved; g.FailOnPreserved && why != "" {
+			return FinalError{fmt.Errorf("%s is preserved: %s", member.Name, why)}
+		}
+	}
+	if g.Leader != "" && r.Leader.Holder != g.Leader {
+		return fmt.Errorf("the leader is %q, want %s", r.Leader.Holder, g.Leader)
+	}
+	return CheckHealthy(r, g.Nodes, g.Mode)
+}
+
+// checkSessions verifies that a client finds the primary and the synchronous standbys in the records.
+func (c *Cluster) checkSessions(ctx context.Context, looker *workload.Looker, r stored.Cluster) error {
+	leader, counted := r.Leader.Holder, len(r.Quorum.Value.Members)
+	if r.Quorum.Value.Mode == quorum.ModeAsync {
+		counted = 0
+	}
+	if err := c.createClientRole(ctx, leader); err != nil {
+		return err
+	}
+	primary, err := workload.HealthyPrimary(looker.Look(ctx))
+	switch {
+	case err != nil:
+		return err
+	case primary.Node != leader:
+		return fmt.Errorf("the leader is %s, but %s accepts writes", leader, primary.Node)
+	case primary.Counted != counted:
+		return fmt.Errorf("%s has %d synchronous standbys, want %d", leader, primary.Counted, counted)
+	}
+	return nil
+}
+
+// AwaitReady waits until both the records and the servers show a healthy cluster in the given mode.
+// Clients can then connect with Target.
+func (c *Cluster) AwaitReady(ctx context.Context, mode quorum.Mode) (stored.Cluster, error) {
+	return c.AwaitHealthy(ctx, Goal{Mode: mode, Sessions: true})
+}
+
+// Launch starts every node and waits like AwaitReady. It fails early if an agent exits.
+func (c *Cluster) Launch(ctx context.Context, mode quorum.Mode) (stored.Cluster, error) {
+	if err := c.Start(); err != nil {
+		return stored.Cluster{}, err
+	}
+	return c.AwaitHealthy(ctx, Goal{Mode: mode, Sessions: true, FailOnExit: true})
 }
 
 // AwaitLeader waits until a node other than the given ones is the leader and accepts connections.

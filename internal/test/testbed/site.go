@@ -3,6 +3,7 @@ package testbed
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -93,6 +94,15 @@ func (s *Site) Output(host string, args ...string) (stdout, stderr string, _ err
 func (s *Site) Run(host string, args ...string) (string, error) {
 	stdout, _, err := s.Output(host, args...)
 	return stdout, err
+}
+
+// List decodes the output of `pghad list` on a host into view.
+func (s *Site) List(host string, view any) error {
+	stdout, err := s.Run(host, "list", "-o", "json")
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(stdout), view)
 }
 
 // Must is like Run, but fails the test on an error.

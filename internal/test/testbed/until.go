@@ -42,3 +42,13 @@ func Until(ctx context.Context, every time.Duration, what string, try func(conte
 		}
 	}
 }
+
+// Await is like Until, but fails the test if the try function has not succeeded within the timeout.
+func Await(tb TB, timeout, every time.Duration, what string, try func(context.Context) error) {
+	tb.Helper()
+	ctx, cancel := context.WithTimeout(tb.Context(), timeout)
+	defer cancel()
+	if err := Until(ctx, every, what, try); err != nil {
+		tb.Fatal(err)
+	}
+}

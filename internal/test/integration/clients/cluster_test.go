@@ -125,9 +125,7 @@ func startLayout(tb testing.TB, l layout) *cluster {
 
 func (c *cluster) await(what string, try func(context.Context) error) {
 	c.tb.Helper()
-	ctx, cancel := context.WithTimeout(c.tb.Context(), waitTimeout)
-	defer cancel()
-	require.NoError(c.tb, testbed.Until(ctx, pollInterval, what, try))
+	testbed.Await(c.tb, waitTimeout, pollInterval, what, try)
 }
 
 func (c *cluster) agent(node string) string { return "https://" + c.hosts[node].Address() + ":8008" }

@@ -3,7 +3,6 @@ package clients_test
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -78,9 +77,9 @@ func (c *cluster) startTraffic() *traffic.Traffic {
 func (c *cluster) awaitSettled() (view clusterview.View) {
 	c.tb.Helper()
 	c.await("a healthy cluster", func(context.Context) error {
-		text, err := c.Run("n1", "list", "-o", "json")
 		view = clusterview.View{}
-		if err = errors.Join(err, json.Unmarshal([]byte(text), &view)); err == nil && (!view.Health.Healthy || view.Data != nil && view.Data.Pending != "") {
+		err := c.List("n1", &view)
+		if err == nil && (!view.Health.Healthy || view.Data != nil && view.Data.Pending != "") {
 			err = fmt.Errorf("%+v, %+v", view.Health, view.Data)
 		}
 		return err

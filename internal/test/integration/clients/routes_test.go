@@ -2,7 +2,6 @@ package clients_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -252,12 +251,11 @@ func (h *applicationHost) loseMajority() {
 		return err
 	})
 	h.await("n1 to lead", func(context.Context) error {
-		text, err := h.Run("n1", "list", "-o", "json")
 		var view clusterview.View
-		if err == nil && json.Unmarshal([]byte(text), &view) == nil && view.Leader == "n1" {
+		if h.List("n1", &view) == nil && view.Leader == "n1" {
 			return nil
 		}
-		_, err = h.Run("n1", "failover", "--allow-data-loss", "--yes")
+		_, err := h.Run("n1", "failover", "--allow-data-loss", "--yes")
 		return err
 	})
 	for _, node := range []string{"n2", "n3"} {

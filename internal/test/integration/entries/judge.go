@@ -67,9 +67,7 @@ func Judge(t *testing.T, c Cluster) {
 
 func (c Cluster) await(t *testing.T, what string, try func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
-	defer cancel()
-	require.NoError(t, testbed.Until(ctx, pollInterval, what, try))
+	testbed.Await(t, waitTimeout, pollInterval, what, try)
 }
 
 // startClients returns once every kind of client relies on a row.

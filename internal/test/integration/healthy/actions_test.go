@@ -109,7 +109,7 @@ func (o *operation) reloadFiles(ctx context.Context) error {
 		return err
 	}
 	line := fmt.Sprintf("%s = %d\n", parameter, value)
-	for _, name := range o.servers() {
+	for _, name := range o.Servers() {
 		if err := o.node(name).editFile("data/postgresql.conf", func(text string) string { return text + line }); err != nil {
 			return err
 		}

@@ -39,7 +39,7 @@ func (o *operation) mark(name, marker string) error {
 }
 
 func (o *operation) slowDownStarts(context.Context) error {
-	for _, name := range o.servers() {
+	for _, name := range o.Servers() {
 		if err := o.mark(name, slowMarker); err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func (o *operation) loseReplica(ctx context.Context) error {
 	lost := o.replicas[len(o.replicas)-1]
 	o.replicas = without(o.replicas, lost)
 	o.seen.killed = lost
-	reconnect, err := o.killHost(ctx, lost)
+	reconnect, err := o.KillHost(ctx, lost)
 	if err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
 )
@@ -77,7 +78,7 @@ func (c *cluster) start(ctx context.Context, binary string) error {
 		return err
 	}
 	c.logins = map[string]*pgconn.Config{}
-	for _, name := range c.servers() {
+	for _, name := range c.Servers() {
 		login, err := target.Config(name)
 		if err != nil {
 			return err
@@ -96,32 +97,25 @@ func (c *cluster) create(ctx context.Context, binary string) (err error) {
 	if c.account, err = testbed.ServerAccount(); err != nil {
 		return err
 	}
-	if c.dir, err = testbed.MakeDir("pghad-healthy-"); err != nil {
-		return err
-	}
-	if c.network, err = testbed.NewNet(ctx); err != nil {
-		return err
-	}
-	cfg := testbed.ClusterConfig{
-		Binary: binary, BinDir: c.binDir, Dir: c.dir, Net: c.network, Init: true, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
-		Env: []string{"PGHAD_INITDB_ARGUMENTS=--wal-segsize=1"},
-		Parameters: map[string]string{
+	c.Cluster, err = testbed.NewInitCluster(ctx, func(cfg *testbed.ClusterConfig) error {
+		c.dir, c.network = cfg.Dir, cfg.Net
+		cfg.Binary, cfg.BinDir = binary, c.binDir
+		cfg.Parameters = map[string]string{
 			"shared_buffers": "16MB", "max_connections": "40",
 			"autovacuum_naptime": "1h", // analyzing a catalog deletes the relation cache's init files
-		},
-	}
-	if c.layout == witness {
-		c.witness, cfg.Witnesses = "c", []string{"c"}
-	}
-	if c.instrumented {
-		if err := c.instrument(&cfg); err != nil {
-			return err
 		}
-	}
-	if c.Cluster, err = testbed.NewCluster(cfg); err != nil {
+		if c.layout == witness {
+			c.witness, cfg.Witnesses = "c", []string{"c"}
+		}
+		if c.instrumented {
+			return c.instrument(cfg)
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
-	for _, name := range c.servers() {
+	for _, name := range c.Servers() {
 		if err := prepareHost(ctx, filepath.Join(c.dir, name)); err != nil {
 			return err
 		}
@@ -154,32 +148,11 @@ func run(cmd *exec.Cmd) error {
 
 func (c *cluster) stop(ctx context.Context) error {
 	c.writers.Wait()
-	var errs []error
-	if c.Cluster != nil {
-		errs = append(errs, c.Kill())
-	}
-	if c.network != nil {
-		errs = append(errs, c.network.Close())
-	}
-	if c.dir != "" {
-		errs = append(errs, testbed.Sweep(ctx, c.dir))
-	}
-	return errors.Join(errs...)
+	return c.Destroy(ctx)
 }
-
-func (c *cluster) servers() []string { return without(c.Names(), c.witness) }
 
 func without(names []string, name string) []string {
 	return slices.DeleteFunc(slices.Clone(names), func(other string) bool { return other == name })
-}
-
-// killHost kills a node. Its address stays silent, as that of a dead host does, until reconnect is
-// called.
-func (c *cluster) killHost(ctx context.Context, name string) (reconnect func() error, err error) {
-	if reconnect, err = c.network.Cut(ctx, testbed.Cut{From: []string{name}}); err != nil {
-		return nil, err
-	}
-	return reconnect, errors.Join(c.KillNode(name), c.CloseClient())
 }
 
 func (c *cluster) awaitCommit(ctx context.Context) error {
@@ -198,15 +171,8 @@ func (c *cluster) awaitHealed(ctx context.Context) error {
 	if err := c.awaitCommit(ctx); err != nil {
 		return err
 	}
-	return testbed.Until(ctx, 2*time.Second, "the cluster to heal", func(ctx context.Context) error {
-		records, err := c.Records(ctx)
-		if err != nil {
-			return err
-		}
-		if err := testbed.CheckHealthy(records, len(c.Names()), quorum.ModeQuorum); err != nil {
-			return err
-		}
-		for _, name := range c.servers() {
+	_, err := c.AwaitHealthy(ctx, testbed.Goal{Interval: 2 * time.Second, Check: func(ctx context.Context, _ stored.Cluster) error {
+		for _, name := range c.Servers() {
 			if err := c.app.load.Verify(ctx, c.logins[name]); err != nil { // a replica may only be lagging
 				return fmt.Errorf("%s: %w", name, err)
 			}
@@ -216,5 +182,6 @@ func (c *cluster) awaitHealed(ctx context.Context) error {
 			err = fmt.Errorf("not reported as healthy: %v", health.Warnings)
 		}
 		return err
-	})
+	}})
+	return err
 }

@@ -110,7 +110,7 @@ func overwrite(file, content string) step {
 
 func appendLine(file, line string) step {
 	return func(_ context.Context, n *node) error {
-		for _, name := range n.servers() { // a rewind or clone may copy the line
+		for _, name := range n.Servers() { // a rewind or clone may copy the line
 			n.onRemove(func() error {
 				return ignoreMissing(n.node(name).editFile(file, func(text string) string { return strings.ReplaceAll(text, line+"\n", "") }))
 			})
@@ -288,7 +288,7 @@ func editCertificate(files testbed.Certificate) step {
 		if _, exited := errors.AsType[*exec.ExitError](err); !exited || !strings.Contains(out+err.Error(), "certificate") {
 			return err
 		}
-		for _, name := range n.servers() {
+		for _, name := range n.Servers() {
 			if expectError(presentsForeignCertificate(ctx, n.node(name)), "its own certificate") != nil {
 				return fmt.Errorf("the change affected %s although it failed: %w", name, err)
 			}
@@ -344,7 +344,7 @@ func rebootDiverged(ctx context.Context, n *node) error {
 	if _, err := writeUnsentWAL(ctx, n); err != nil {
 		return err
 	}
-	reconnect, err := n.killHost(ctx, n.name)
+	reconnect, err := n.KillHost(ctx, n.name)
 	if err != nil {
 		return err
 	}

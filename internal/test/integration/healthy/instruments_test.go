@@ -94,7 +94,7 @@ func (c *cluster) installScript(dir string) error {
 // recorded returns the lines that postgresScript has written to a file, by server.
 func (c *cluster) recorded(file string) (map[string][]string, error) {
 	lines := map[string][]string{}
-	for _, name := range c.servers() {
+	for _, name := range c.Servers() {
 		text, err := os.ReadFile(filepath.Join(c.dir, name, file))
 		if ignoreMissing(err) != nil {
 			return nil, err
@@ -109,7 +109,7 @@ func (c *cluster) recorded(file string) (map[string][]string, error) {
 // clearRecords makes recorded return only later starts.
 func (c *cluster) clearRecords() error {
 	var errs []error
-	for _, name := range c.servers() {
+	for _, name := range c.Servers() {
 		for _, file := range []string{startsFile, slowStartsFile} {
 			errs = append(errs, ignoreMissing(os.Remove(filepath.Join(c.dir, name, file))))
 		}
@@ -156,7 +156,7 @@ type reign struct {
 // findPrimary queries the servers for the one that is not in recovery.
 func (t *trial) findPrimary(ctx context.Context) (reign, error) {
 	errs := []error{errors.New("no server is a primary")}
-	for _, name := range t.servers() {
+	for _, name := range t.Servers() {
 		timeline, err := t.node(name).number(ctx, "SELECT ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int")
 		if err == nil {
 			return reign{name, timeline}, nil

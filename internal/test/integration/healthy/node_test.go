@@ -68,7 +68,7 @@ func await(check step) step {
 // onReplicas turns a step for the primary into one for all other servers.
 func onReplicas(s step) step {
 	return func(ctx context.Context, n *node) error {
-		for _, name := range without(n.servers(), n.name) {
+		for _, name := range without(n.Servers(), n.name) {
 			if err := s(ctx, n.node(name)); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}

@@ -58,7 +58,7 @@ func (o *operation) shutDownHost(ctx context.Context, name string) error {
 	if err := o.stopNode(ctx, name); err != nil {
 		return err
 	}
-	reconnect, err := o.killHost(ctx, name)
+	reconnect, err := o.KillHost(ctx, name)
 	if err != nil {
 		return err
 	}

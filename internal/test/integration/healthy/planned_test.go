@@ -169,7 +169,7 @@ func (o *operation) takeBaseline(ctx context.Context) (err error) {
 		return err
 	}
 	o.primary = o.seen.before.server
-	o.replicas = without(o.servers(), o.primary)
+	o.replicas = without(o.Servers(), o.primary)
 	o.firstSegment, err = o.node(o.primary).number(ctx, fmt.Sprintf("SELECT div(pg_current_wal_lsn() - '0/0', %d)", segmentSize))
 	if err != nil {
 		return err
@@ -250,7 +250,7 @@ func (o *operation) inspectHealed(ctx context.Context) (err error) {
 
 func replicasUseSlots(ctx context.Context, primary *node) error {
 	active, err := primary.number(ctx, "SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'physical' AND active")
-	if err == nil && active < len(primary.servers())-1 {
+	if err == nil && active < len(primary.Servers())-1 {
 		return fmt.Errorf("only %d replicas use a slot on %s", active, primary.name)
 	}
 	return err

@@ -63,7 +63,7 @@ func repairCatalog(database, sql string) step {
 		// A primary that has not opened may be replaced, which loses the change. The statement is
 		// therefore repeated until the application has committed on the same server.
 		return testbed.Until(ctx, time.Second, "the repair", func(ctx context.Context) error {
-			for _, name := range n.servers() {
+			for _, name := range n.Servers() {
 				if executeIn(database, "SET synchronous_commit = local; "+sql)(ctx, n.node(name)) != nil {
 					continue
 				}

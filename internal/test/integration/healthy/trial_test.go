@@ -56,8 +56,8 @@ func (t *trial) run(ctx context.Context) (err error) {
 	r, primary := t.result, t.app.last().server
 	t.where = placement{nodes: t.Names(), witness: t.witness, primary: primary, keeps: r.keeps, affected: map[scope][]string{
 		onPrimary: {primary},
-		onReplica: without(t.servers(), primary)[:1], // the first name wins a tie in an election
-		onAll:     t.servers(),
+		onReplica: without(t.Servers(), primary)[:1], // the first name wins a tie in an election
+		onAll:     t.Servers(),
 	}[r.scope]}
 
 	t.notef("applying the condition to %v; the primary is %s", t.where.affected, primary)
@@ -139,7 +139,7 @@ func (t *trial) losePrimary(ctx context.Context) error {
 	after.mustResume = r.healthy || r.sound
 
 	t.notef("killing %s; the health is %+v", t.victim, health)
-	reconnect, err := t.killHost(ctx, t.victim)
+	reconnect, err := t.KillHost(ctx, t.victim)
 	if err != nil {
 		return err
 	}

@@ -20,7 +20,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -133,10 +132,7 @@ func startAs(t *testing.T, cfg testbed.ClusterConfig, kind string, nodes int) *c
 	require.Equal(t, "a", leader)
 	c.write(c.waitCtx())
 	var err error
-	for _, name := range c.Names() {
-		if slices.Contains(cfg.Witnesses, name) {
-			continue
-		}
+	for _, name := range c.Servers() {
 		c.traces[name], err = c.Traces(name)
 		require.NoError(t, err)
 		c.servers[name], err = c.Postmaster(name)
@@ -169,6 +165,12 @@ func (c *cluster) startWriters() {
 	require.NoError(c.t, err)
 }
 
+func (c *cluster) stopWriters() {
+	c.t.Helper()
+	require.NoError(c.t, c.writers.Stop())
+	c.writers = nil
+}
+
 // waitCtx returns a context that expires after waitTimeout.
 func (c *cluster) waitCtx() context.Context {
 	ctx, cancel := context.WithTimeout(c.t.Context(), waitTimeout)
@@ -180,14 +182,9 @@ func (c *cluster) waitCtx() context.Context {
 // if it is "". It returns the leader.
 func (c *cluster) awaitHealthy(leader string) string {
 	c.t.Helper()
-	ctx := c.waitCtx()
-	for {
-		records, err := c.AwaitReady(ctx, quorum.ModeQuorum)
-		require.NoError(c.t, err, "expected leader: %q", leader)
-		if leader == "" || records.Leader.Holder == leader {
-			return records.Leader.Holder
-		}
-	}
+	records, err := c.AwaitHealthy(c.waitCtx(), testbed.Goal{Leader: leader, Sessions: true})
+	require.NoError(c.t, err)
+	return records.Leader.Holder
 }
 
 // awaitLeader waits until a node other than the given ones is the leader and accepts connections.
@@ -232,8 +229,7 @@ func (c *cluster) requireNoCommitsFor(d time.Duration) {
 func (c *cluster) check(primary string) {
 	c.t.Helper()
 	c.awaitWrites()
-	require.NoError(c.t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	require.NoError(c.t, c.ledger.Close())
 	report, err := workload.Check(c.waitCtx(), workload.CheckConfig{Ledger: c.path, Target: c.Target(), Primary: primary, CatchUp: waitTimeout})
 	require.NoError(c.t, err)

@@ -85,8 +85,7 @@ func TestAllDisksRolledBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	c.superuser("a", "CREATE TABLE kept AS SELECT 1 AS id")
 	disks, copies := map[string]string{}, t.TempDir()
 	for _, name := range c.Names() {

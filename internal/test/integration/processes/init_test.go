@@ -2,7 +2,6 @@ package processes_test
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"testing"
 	"time"
@@ -37,9 +36,7 @@ func newSite(t *testing.T, subnet string) site {
 
 func (s site) until(what string, check func() error) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), 2*waitTimeout)
-	defer cancel()
-	require.NoError(s.t, testbed.Until(ctx, 2*pollInterval, what, func(context.Context) error { return check() }))
+	testbed.Await(s.t, 2*waitTimeout, 2*pollInterval, what, func(context.Context) error { return check() })
 }
 
 // repeat runs a command until it succeeds.
@@ -56,9 +53,9 @@ func (s site) awaitList(host, what string, good func(view.View) bool) {
 	s.t.Helper()
 	s.until(what, func() error {
 		var listed view.View
-		out, err := s.Run(host, "list", "-o", "json")
-		if err == nil && (json.Unmarshal([]byte(out), &listed) != nil || !good(listed)) {
-			err = fmt.Errorf("unexpected state: %s", out)
+		err := s.List(host, &listed)
+		if err == nil && !good(listed) {
+			err = fmt.Errorf("unexpected state: %+v", listed)
 		}
 		return err
 	})

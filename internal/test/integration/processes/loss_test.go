@@ -20,8 +20,7 @@ func TestFailoverWithDataLoss(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
 	c := start(t, "etcd", 3)
-	require.NoError(t, c.writers.Stop()) // b then has all commits, although pghad cannot know that
-	c.writers = nil
+	c.stopWriters() // b then has all commits, although pghad cannot know that
 	var lsn []string
 	var err error
 	lsn, err = c.Query(c.waitCtx(), "a", "SELECT pg_current_wal_flush_lsn()")

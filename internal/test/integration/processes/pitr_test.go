@@ -103,8 +103,7 @@ backup: {command: [/bin/cp, -a, DIR/base/., "{dir}"], restore_command: "cp DIR/%
 	c.superuser(leader, "INSERT INTO paid VALUES (4)")
 	late := now()
 	c.superuser(leader, "INSERT INTO paid VALUES (8)")
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 
 	others := c.others(leader)
 	restore := func(arguments, sum string) {

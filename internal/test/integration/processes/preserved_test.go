@@ -41,8 +41,7 @@ func TestDamagedPrimaryStartedByHand(t *testing.T) {
 	require.NoError(t, err)
 	c.superuser("a", "CREATE TABLE lost AS SELECT generate_series(1, 1000)")
 	c.awaitWrites()
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	require.NoError(t, c.KillPostmaster("a"))
 	for _, node := range []string{"b", "c"} {
 		require.Eventually(t, func() bool {

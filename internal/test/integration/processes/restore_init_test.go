@@ -140,11 +140,7 @@ func (c *initCluster) interruptRestore(node string, target ...string) (release f
 
 // listedData returns what `pghad list` reports about data replacements.
 func (c *initCluster) listedData(node string) (data view.Data, err error) {
-	output, err := c.Run(node, "list", "-o", "json")
-	if err != nil {
-		return data, err
-	}
-	err = json.Unmarshal([]byte(output), &view.View{Data: &data})
+	err = c.List(node, &view.View{Data: &data})
 	return data, err
 }
 

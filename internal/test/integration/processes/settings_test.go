@@ -20,7 +20,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
-	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -219,16 +218,8 @@ func (c *trial) runScenario(ctx context.Context, from source) error {
 
 // awaitHealthy waits until the given node leads a healthy cluster of n nodes.
 func (c *trial) awaitHealthy(ctx context.Context, leader string, n int) error {
-	return testbed.Until(ctx, 100*time.Millisecond, fmt.Sprintf("%s to lead %d nodes", leader, n), func(ctx context.Context) error {
-		r, err := c.Records(ctx)
-		if err == nil {
-			err = testbed.CheckHealthy(r, n, quorum.ModeQuorum)
-		}
-		if err == nil && r.Leader.Holder != leader {
-			err = errors.New(r.Leader.Holder + " leads")
-		}
-		return err
-	})
+	_, err := c.AwaitHealthy(ctx, testbed.Goal{Leader: leader, Nodes: n})
+	return err
 }
 
 // failOver kills the primary while it has a commit that no other node has.

@@ -32,8 +32,7 @@ func TestDivergedSite(t *testing.T) {
 	require.NoError(t, c.KillNode("a"))
 	c.awaitLeader("a")
 	c.awaitWrites()
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	c.awaitRecords("the failed node to leave the quorum", func(r stored.Cluster) bool {
 		return !slices.ContainsFunc(r.Quorum.Value.D(), func(m quorum.Member) bool { return m.Node == "a" })
 	})

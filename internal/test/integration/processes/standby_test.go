@@ -111,8 +111,7 @@ func TestStandbyCluster(t *testing.T) {
 	require.NoError(t, err)
 	require.Contains(t, out, "standby cluster")
 
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	site.awaitCaughtUp(next, c, primary)
 	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.NoError(t, err, out)
@@ -158,8 +157,7 @@ func TestSitesSwapRoles(t *testing.T) {
 	c.awaitFollowing(2)
 	c.requireNotCopied("a", "b")
 
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	require.NoError(t, c.ledger.Close())
 	report, err := workload.Check(site.waitCtx(), workload.CheckConfig{Ledger: c.path, Target: site.Target(), Primary: promoted, CatchUp: waitTimeout})
 	require.NoError(t, err)
@@ -197,8 +195,7 @@ func TestSitesWithWitnessesSwapRoles(t *testing.T) {
 
 	require.NoError(t, c.KillNode(c.other(primary, "c")))
 	c.awaitWrites()
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	site.awaitCaughtUp(site.awaitFollowing(3), c, primary)
 	out, err := site.Command(site.waitCtx(), "promote-cluster", "--yes")
 	require.NoError(t, err, out)

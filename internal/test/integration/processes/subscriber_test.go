@@ -22,8 +22,7 @@ func TestSubscriberWasAhead(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
 	c := startAs(t, testbed.ClusterConfig{Parameters: map[string]string{"wal_level": "logical"}}, "etcd", 3)
-	require.NoError(t, c.writers.Stop())
-	c.writers = nil
+	c.stopWriters()
 	target := c.Target()
 	from := func(node string) string {
 		for _, n := range target.Nodes {

@@ -4,7 +4,6 @@ package stores_test
 
 import (
 	"context"
-	"errors"
 	"os"
 	"sync"
 	"testing"
@@ -51,7 +50,5 @@ func start(tb testing.TB, store *testbed.Store, cfg testbed.ClusterConfig) (c *t
 // await polls until check returns nil.
 func await(tb testing.TB, what string, check func(ctx context.Context) error) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeoutCause(tb.Context(), waitTimeout, errors.New("timed out"))
-	defer cancel()
-	require.NoError(tb, testbed.Until(ctx, 100*time.Millisecond, what, check))
+	testbed.Await(tb, waitTimeout, 100*time.Millisecond, what, check)
 }

@@ -268,9 +268,7 @@ func (s *site) queryValue(m *machine, sql string) string {
 
 func (s *site) await(what string, try func() error) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), waitTimeout)
-	defer cancel()
-	require.NoError(s.t, testbed.Until(ctx, 200*time.Millisecond, what, func(context.Context) error { return try() }))
+	testbed.Await(s.t, waitTimeout, 200*time.Millisecond, what, func(context.Context) error { return try() })
 }
 
 // awaitPatroni waits until Patroni manages all nodes, with the given leader and a synchronous

@@ -33,7 +33,6 @@ type cluster struct {
 	*testbed.Cluster
 
 	layout, dir, binDir string
-	network             *testbed.Net
 	proxy               *testbed.WALProxy
 	load                workload.WALLoad
 	logins              map[string]*pgconn.Config // the application's login, by server
@@ -42,25 +41,20 @@ type cluster struct {
 
 // start creates and starts the cluster. The caller must call stop even if it fails.
 func (c *cluster) start(ctx context.Context, binary string) (err error) {
-	if c.dir, err = testbed.MakeDir("pghad-cuts-"); err != nil {
-		return err
-	}
-	if c.network, err = testbed.NewNet(ctx); err != nil {
-		return err
-	}
-	cfg := testbed.ClusterConfig{
-		Binary: binary, BinDir: c.binDir, Dir: c.dir, Net: c.network, Init: true, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
-		Env: []string{"PGHAD_INITDB_ARGUMENTS=--wal-segsize=1"},
-		Parameters: map[string]string{
+	c.Cluster, err = testbed.NewInitCluster(ctx, func(cfg *testbed.ClusterConfig) error {
+		c.dir = cfg.Dir
+		cfg.Binary, cfg.BinDir = binary, c.binDir
+		cfg.Parameters = map[string]string{
 			"max_prepared_transactions": "10", "shared_buffers": "16MB",
 			// These limits make the servers recycle segments after a few megabytes.
 			"wal_keep_size": "8MB", "min_wal_size": "32MB", "max_wal_size": "128MB",
-		},
-	}
-	if c.layout == witness {
-		cfg.Witnesses = []string{witnessNode}
-	}
-	if c.Cluster, err = testbed.NewCluster(cfg); err != nil {
+		}
+		if c.layout == witness {
+			cfg.Witnesses = []string{witnessNode}
+		}
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	if c.proxy, err = c.StartWALProxy(ctx); err != nil {
@@ -114,21 +108,11 @@ func (c *cluster) recycleSegments(ctx context.Context) error {
 	return c.load.LargeRecord(ctx, c.logins[c.primary], 2*segmentSize)
 }
 
-func (c *cluster) stop() error {
-	var errs []error
-	if c.Cluster != nil {
-		errs = append(errs, c.Kill())
-	}
+func (c *cluster) stop(ctx context.Context) error {
 	if c.proxy != nil {
 		c.proxy.Close()
 	}
-	if c.network != nil {
-		errs = append(errs, c.network.Close())
-	}
-	if c.dir != "" {
-		errs = append(errs, testbed.RemoveAll(c.dir))
-	}
-	return errors.Join(errs...)
+	return c.Destroy(ctx)
 }
 
 func (c *cluster) isWitness(name string) bool { return c.layout == witness && name == witnessNode }
@@ -203,13 +187,9 @@ func (c *cluster) checkpoint(ctx context.Context) error {
 // awaitHealthy waits until all standbys are streaming quorum members and fast failover is
 // available, and notes the primary. It needs no session on a standby.
 func (c *cluster) awaitHealthy(ctx context.Context) error {
-	return testbed.Until(ctx, slowPoll, "the cluster to be healthy", func(ctx context.Context) error {
-		records, err := c.Records(ctx)
-		if err != nil {
-			return err
-		}
-		if err := checkRecords(records); err != nil {
-			return err
+	_, err := c.AwaitHealthy(ctx, testbed.Goal{Interval: slowPoll, FailOnPreserved: true, Check: func(_ context.Context, records stored.Cluster) error {
+		if !records.Quorum.Value.Deposable {
+			return errors.New("fast failover is not available")
 		}
 		c.primary = records.Leader.Holder
 		// The records may predate a restart, but a stream cannot.
@@ -219,20 +199,6 @@ func (c *cluster) awaitHealthy(ctx context.Context) error {
 			}
 		}
 		return nil
-	})
-}
-
-func checkRecords(records stored.Cluster) error {
-	for _, member := range records.Members {
-		if why := member.Value.Preserved; why != "" {
-			return testbed.FinalError{Err: fmt.Errorf("%s is preserved: %s", member.Name, why)}
-		}
-	}
-	if err := testbed.CheckHealthy(records, 3, quorum.ModeQuorum); err != nil {
-		return err
-	}
-	if !records.Quorum.Value.Deposable {
-		return errors.New("fast failover is not available")
-	}
-	return nil
+	}})
+	return err
 }

@@ -58,24 +58,16 @@ func (c *cut) failAndRecover(ctx context.Context) error {
 // fail kills the primary's host or all hosts. The primary's address stays silent, as that of a dead
 // host does, until reconnect is called.
 func (c *cut) fail(ctx context.Context) (reconnect func() error, err error) {
-	if reconnect, err = c.network.Cut(ctx, testbed.Cut{From: []string{c.primary}}); err != nil {
-		return nil, err
-	}
-	victims := []string{c.primary}
+	var others []string
 	if c.plan.power {
-		victims = c.Names()
+		others = c.standbys()
 	}
-	errs := make([]error, len(victims))
-	var kills sync.WaitGroup
-	for i, name := range victims {
-		kills.Go(func() { errs[i] = c.KillNode(name) })
-	}
-	kills.Wait()
-	for _, name := range victims {
+	reconnect, err = c.KillHost(ctx, c.primary, others...)
+	for _, name := range append(others, c.primary) {
 		c.proxy.Reset(name)
 	}
 	c.stopClients()
-	return reconnect, errors.Join(errs...)
+	return reconnect, err
 }
 
 // awaitCommit waits until one of the servers acknowledges a commit, and notes it as the primary.

@@ -143,7 +143,7 @@ func (r *runner) next(layout string) (plan, bool) {
 func (r *runner) useCluster(ctx context.Context, p plan) {
 	c := &cluster{layout: p.layout, binDir: r.binDir}
 	defer func() {
-		if err := c.stop(); err != nil {
+		if err := c.stop(ctx); err != nil {
 			r.t.Errorf("could not stop a cluster: %v", err)
 		}
 	}()
