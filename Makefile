@@ -7,6 +7,8 @@ ARGS ?=
 # The parts that `make prove` runs and the time limit for each, for example: make prove PART="chaos-etcd seeds" TIME=3m
 PART ?=
 TIME ?=
+# LONG=1 makes `make prove` explore longer and repeat events more often, as the weekly CI run does.
+LONG ?=
 
 help: ## list the targets
 	@sed -n 's/^\([a-z]*\):.*## \(.*\)/make \1\t\2/p' $(MAKEFILE_LIST)
@@ -28,12 +30,12 @@ exhaustive: ## run the cases that make test leaves out, and the race detector
 	@scripts/test --exhaustive
 
 prove: ## run the slow tests (PART=... selects groups or parts, and TIME=3m shortens them; PART=--list lists them)
-	@scripts/prove $(if $(TIME),--for $(TIME)) $(PART)
+	@scripts/prove $(if $(TIME),--for $(TIME)) $(if $(LONG),--long) $(PART)
 
 bench: ## compare downtime with Patroni and pg_auto_failover, and write docs/benchmarks.md and the README's table (as root; ARGS=...)
 ifeq ($(ARGS),-procedures)
 	@scripts/install-deps test && scripts/install-deps package && scripts/postgres-versions --install 17 18
-	PGHAD_PROVE=1 scripts/go test -v -timeout 0 ./internal/test/integration/clients -run 'Test(Upgrade|Restore)Pause' -large -events 3
+	PGHAD_PROVE=1 scripts/go test -v -timeout 0 ./internal/test/integration/clients -run 'Test(Upgrade|Restore)Pause' -parallel 1 -large -events 3
 else
 	@scripts/install-deps bench || echo 'bench: continuing without the missing dependencies' >&2
 	@patroni=$$(scripts/patroni) || echo "bench: continuing with the installed Patroni" >&2; \

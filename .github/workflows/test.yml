@@ -1,4 +1,4 @@
-# Every change runs .ci/run and a vulnerability check. Weekly and manual runs add each part of `make prove`.
+# Every change runs .ci/run and a vulnerability check. Weekly and manual runs add each part of `make prove` at full length.
 name: test
 on:
   push:
@@ -36,7 +36,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - id: list
-        run: echo "names=$(scripts/prove --list | cut -d' ' -f1 | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: echo "names=$(scripts/prove --list | cut -d' ' -f1 | grep -vx total | jq -cRn '[inputs]')" >>"$GITHUB_OUTPUT"
 
   prove:
     needs: parts
@@ -56,7 +56,7 @@ jobs:
         with:
           go-version-file: go.mod
       # Network namespaces and systemd containers need root.
-      - run: sudo --preserve-env env "PATH=$PATH" make prove PART=${{ matrix.part }}
+      - run: sudo --preserve-env env "PATH=$PATH" make prove LONG=1 PART=${{ matrix.part }}
 
   vulnerabilities:
     runs-on: ubuntu-24.04

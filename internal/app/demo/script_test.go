@@ -62,7 +62,7 @@ func TestScripts(t *testing.T) {
 // TestScriptsOnOtherStores runs scripts on the installed stores. It uses the default timing,
 // because the additional servers slow down a loaded host.
 func TestScriptsOnOtherStores(t *testing.T) {
-	prove.Only(t, "demo")
+	prove.Only(t, "demo-stores")
 	testbed.NeedPostgres(t)
 	testbed.NeedEtcd(t)
 	testbed.NeedZooKeeper(t)
