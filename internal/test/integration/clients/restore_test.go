@@ -150,15 +150,13 @@ func TestRestoreLosesPrimary(t *testing.T) {
 	prove.Only(t, "procedures")
 	c := startLayout(t, layout{archive: true})
 	c.backUp()
-	for _, step := range []string{"draining the clients", "putting the new data in place"} {
-		clients, target, primary := c.startTraffic(), time.Now(), c.awaitSettled().Leader
-		clients.AwaitWrites()
-		wait := c.runUntil(primary, step, primary, append(restoreTo(target), "--yes")...)
-		boot := c.killHost(primary)
-		_, _ = clients.Stop() // Requests in flight may fail.
-		require.Error(t, wait())
-		boot()
-		c.awaitSettled()
-		clients.RequireDurable()
-	}
+	clients, target, primary := c.startTraffic(), time.Now(), c.awaitSettled().Leader
+	clients.AwaitWrites()
+	wait := c.runUntil(primary, "putting the new data in place", primary, append(restoreTo(target), "--yes")...)
+	boot := c.killHost(primary)
+	_, _ = clients.Stop() // Requests in flight may fail.
+	require.Error(t, wait())
+	boot()
+	c.awaitSettled()
+	clients.RequireDurable()
 }

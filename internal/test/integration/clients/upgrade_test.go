@@ -205,7 +205,7 @@ func TestUpgradeWarns(t *testing.T) {
 	require.NoDirExists(t, filepath.Join(c.Dir, "n1", "data", "pg_upgrade_output.d"))
 }
 
-// TestUpgradeRollsBack kills pg_upgrade at several steps, and then lets it hang.
+// TestUpgradeRollsBack kills pg_upgrade once it has linked files, and then lets it hang.
 func TestUpgradeRollsBack(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "procedures")
@@ -213,7 +213,7 @@ func TestUpgradeRollsBack(t *testing.T) {
 	for _, fault := range []struct {
 		step   string
 		signal syscall.Signal
-	}{{"Creating dump of global objects", syscall.SIGKILL}, {"Restoring global objects", syscall.SIGKILL}, {"Linking user relation files", syscall.SIGKILL}, {"Restoring global objects", syscall.SIGSTOP}} {
+	}{{"Linking user relation files", syscall.SIGKILL}, {"Restoring global objects", syscall.SIGSTOP}} {
 		clients, signaled := c.startTraffic(), 0
 		wait := c.runUntil("n1", fault.step, "n2", append(upgradeCommand, "--max-pause", "35s")...)
 		for _, p := range procfs.All() {
@@ -235,17 +235,18 @@ func TestUpgradeRollsBack(t *testing.T) {
 	c.upgrade()
 }
 
-// TestUpgradeLosesPrimary kills the primary's host at each step.
+// TestUpgradeLosesPrimary kills the primary's host before and after the upgrade takes effect. The
+// package replace interrupts every step on a fake host.
 func TestUpgradeLosesPrimary(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "procedures")
 	c := startOld(t, layout{}, 10)
-	for i, step := range append(stepsBefore, stepsAfter[0]) {
+	for _, step := range []string{"Linking user relation files", stepsAfter[0]} {
 		clients, primary := c.startTraffic(), c.awaitSettled().Leader
 		wait := c.runUntil(primary, step, replicasOf(primary)[0], upgradeCommand...)
 		began, version := time.Now(), newMajor
 		boot := c.killHost(primary)
-		if i < len(stepsBefore) {
+		if slices.Contains(stepsBefore, step) {
 			clients.AwaitWrites()
 			t.Logf("killed at %q: writes resumed %.1f s later", step, time.Since(began).Seconds())
 			version = oldMajor

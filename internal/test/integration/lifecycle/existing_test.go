@@ -210,7 +210,8 @@ func (o *operator) restoreConverted() {
 	o.typeLine(primary, "sudo pghad restore --finish --yes")
 }
 
-// TestExistingInterrupted lets a conversion fail at each step. The database must serve after each.
+// TestExistingInterrupted interrupts the command of a conversion at each step, and its systemd unit at
+// a sample of the steps that the package handover tests. The database must serve after each.
 func TestExistingInterrupted(t *testing.T) {
 	prove.Only(t, "existing")
 	if testbed.Delegate(t) {
@@ -270,18 +271,11 @@ func TestExistingInterrupted(t *testing.T) {
 	// pghad creates the cluster, but cannot start the server.
 	o.must(db1, "sh", "-c", `mv $0 $0.off; printf '#!/bin/sh\ntest -e %s && exit 1\nexec %s "$@"\n' $1 $0.off >$0; chmod +x $0`, "/usr/bin/pghad-guard", debianData+"/pghad.conf")
 	begin()
-	killWhen(phase("starting"))
 	killWhen(phase("reverting"))
 	settled()
 	o.must(db1, "systemctl", "is-active", defaultUnit)
 	o.must(db1, "mv", "/usr/bin/pghad-guard.off", "/usr/bin/pghad-guard")
 
-	begin()
-	killWhen(phase("stopping"))
-	settled()
-	begin()
-	killWhen(phase("managed"))
-	o.verifyRows(db1)
 	o.typeLine(db1, convert)
 	o.nodes = o.hosts
 	o.awaitHealthy()
