@@ -105,8 +105,8 @@ func TestSmallUpgrade(t *testing.T) {
 	startOld(t, layout{}, 1).upgrade()
 }
 
-// TestUpgradePause verifies that no query fails. It prints the wait of the clients, its prediction, and the
-// time for the same upgrade by hand.
+// TestUpgradePause verifies that no query fails. It prints the wait of the clients, its prediction, and with
+// -large the time for the same upgrade by hand.
 func TestUpgradePause(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "procedures")
@@ -115,7 +115,7 @@ func TestUpgradePause(t *testing.T) {
 		layout          layout
 		tables, ballast int
 	}{{name: "small", tables: 10}, {name: "witness", layout: layout{witness: true, xfs: true}, tables: 10}, {name: "tables", tables: 2000}, {name: "5GB", tables: 10, ballast: 5 << 10}} {
-		if !*large && (size.tables > 10 || size.ballast > 0) {
+		if !*large && !size.layout.witness { // TestUpgradeRollsBack ends with a small upgrade.
 			continue
 		}
 		t.Run(size.name, func(t *testing.T) {
@@ -123,7 +123,7 @@ func TestUpgradePause(t *testing.T) {
 			for i := range *repeats {
 				t.Run(strconv.Itoa(i), func(t *testing.T) {
 					c := startOld(t, size.layout, size.tables)
-					if len(floors) < 3 {
+					if *large && len(floors) < 3 {
 						floors = append(floors, c.floor())
 					}
 					if size.ballast > 0 {
@@ -136,7 +136,9 @@ func TestUpgradePause(t *testing.T) {
 				})
 			}
 			require.NotEmpty(t, pauses)
-			t.Logf("medians of %d: pause %.1f s, predicted %.0f s, floor %.1f s", len(pauses), median(pauses), median(predictions), median(floors))
+			if *large {
+				t.Logf("medians of %d: pause %.1f s, predicted %.0f s, floor %.1f s", len(pauses), median(pauses), median(predictions), median(floors))
+			}
 		})
 	}
 }
