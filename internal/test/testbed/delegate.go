@@ -31,8 +31,8 @@ func Delegate(t *testing.T) bool {
 	args := slices.Concat(os.Args[1:], []string{"-test.run=" + pattern, "-test.v=true", "-test.count=1", "-test.testlogfile="})
 	cmd := exec.CommandContext(t.Context(), program, args...) //nolint:gosec // this program
 	// Without isolatedVariable, Isolate creates new namespaces instead of sharing those of this process.
-	env := slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, isolatedVariable+"=") })
-	cmd.Env = append(env, delegatedVariable+"="+t.Name())
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, isolatedVariable+"=") })
+	cmd.Env = append(cmd.Env, delegatedVariable+"="+t.Name())
 	output, err := cmd.CombinedOutput()
 	t.Logf("%s", output)
 	hasVerdict := func(verdict string) bool {

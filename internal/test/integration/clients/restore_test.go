@@ -51,7 +51,7 @@ func (c *cluster) restore() float64 {
 }
 
 // TestRestorePause verifies that no query fails, and prints the wait of the clients.
-func TestRestorePause(t *testing.T) {
+func TestRestorePause(t *testing.T) { //nolint:tparallel // the sizes are measured in turn
 	t.Parallel()
 	prove.Only(t, "procedures")
 	for _, megabytes := range []int{0, 1 << 10} {

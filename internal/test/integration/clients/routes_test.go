@@ -28,7 +28,7 @@ import (
 // TestRoutesAfterProcedures runs each procedure that changes addresses, certificates or the store.
 // Open connections and cached addresses can hide the damage, so the test then restarts the agents,
 // restarts the routes, and kills the primary's host. Every route must accept writes after each step.
-func TestRoutesAfterProcedures(t *testing.T) {
+func TestRoutesAfterProcedures(t *testing.T) { //nolint:tparallel // the subtests run in turn
 	t.Parallel()
 	prove.Only(t, "applications")
 	for name, procedure := range map[string]func(*applicationHost){

@@ -107,7 +107,7 @@ func TestSmallUpgrade(t *testing.T) {
 
 // TestUpgradePause verifies that no query fails. It prints the wait of the clients, its prediction, and with
 // -large the time for the same upgrade by hand.
-func TestUpgradePause(t *testing.T) {
+func TestUpgradePause(t *testing.T) { //nolint:tparallel // the sizes are measured in turn
 	t.Parallel()
 	prove.Only(t, "procedures")
 	for _, size := range []struct {

@@ -23,7 +23,7 @@ host all all 0.0.0.0/0 trust`
 
 // TestConversionAdmitsNobodyNew tries the same logins before a conversion, after it, and after the
 // server has left the cluster again.
-func TestConversionAdmitsNobodyNew(t *testing.T) {
+func TestConversionAdmitsNobodyNew(t *testing.T) { //nolint:tparallel // Delegate makes the subtests parallel
 	t.Parallel()
 	prove.Only(t, "existing")
 	for _, listen := range []string{"localhost", "0.0.0.0"} {

@@ -61,7 +61,7 @@ var manualParts = []struct {
 // TestManual runs the commands of manualPages and manualRunbooks as they are written, as a user with
 // sudo at a terminal, while a client writes. Each part has its own process, because they all use the
 // addresses in those pages.
-func TestManual(t *testing.T) {
+func TestManual(t *testing.T) { //nolint:tparallel // Delegate makes the subtests parallel
 	t.Parallel()
 	prove.Only(t, "manual")
 	for _, part := range manualParts {
