@@ -42,7 +42,7 @@ func Everywhere(t *testing.T, trial func(*testing.T, *Schedule)) {
 		}
 		return len(s.pending) == 0
 	}
-	const stride = 5
+	const stride = 20
 	first := 1
 	for ; reaches(strconv.Itoa(first), first); first++ {
 		second := 1 + first%stride // Neighboring crashes lead to similar recoveries, so they share the points.
