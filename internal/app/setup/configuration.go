@@ -232,7 +232,7 @@ func (p templateData) write() (string, error) {
 }
 
 // plain matches strings that need no quotes in YAML, even inside a list.
-var plain = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9/._:-]*$|^[0-9.]+\.[0-9.]+\.[0-9]+$`)
+var plain = regexp.MustCompile(`^[A-Za-z/](:*[A-Za-z0-9/._-])*$|^[0-9.]+\.[0-9.]+\.[0-9]+$`)
 
 // quote formats text as a YAML string.
 func quote(text string) string {

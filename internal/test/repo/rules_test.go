@@ -27,7 +27,7 @@ type rule struct {
 var (
 	storeClients = []string{"go.etcd.io/...", "google.golang.org/grpc/...", "github.com/go-zookeeper/...", "github.com/aws/..."}
 	backends     = append(slices.Clone(storeClients), "github.com/jackc/...")
-	tools        = []string{"github.com/spf13/...", "github.com/goccy/go-yaml/...", "golang.org/x/term/..."}
+	tools        = []string{"github.com/spf13/...", "go.yaml.in/yaml/v4/...", "golang.org/x/term/..."}
 	metrics      = []string{"github.com/prometheus/..."}
 	testSuite    = []string{"./dcs/dcstest/...", "./dcs/sim/...", "./pg/pgtest/...", "./ha/hatest/..."}
 )

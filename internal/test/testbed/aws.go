@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/goccy/go-yaml"
-
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/dynamodb"
 	"github.com/pghad/pghad/dcs/s3"
@@ -66,7 +64,7 @@ func newS3(program string, host *Host, cfg StoreConfig) (*objectServer, error) {
 	}
 	return &objectServer{
 		endpoint: host.url(ports[0]),
-		settings: yaml.MapSlice{{Key: "bucket", Value: awsResource}},
+		settings: map[string]any{"bucket": awsResource},
 		command: func() *exec.Cmd {
 			cmd := exec.Command(program, "server", "--quiet", "--address="+host.at(ports[0]), "--console-address="+host.at(ports[1]), data) //nolint:gosec // installed by the user
 			cmd.Env = append(os.Environ(), "MINIO_ROOT_USER="+awsUser, "MINIO_ROOT_PASSWORD="+awsSecret, "MINIO_UPDATE=off", "HOME="+cfg.Dir)
@@ -100,7 +98,7 @@ func newDynamoDB(program string, host *Host, cfg StoreConfig) (*objectServer, er
 	}
 	return &objectServer{
 		endpoint: host.url(ports[0]),
-		settings: yaml.MapSlice{{Key: "table", Value: awsResource}},
+		settings: map[string]any{"table": awsResource},
 		command: func() *exec.Cmd {
 			return exec.Command(python, script, host.Address(), strconv.Itoa(ports[0]), data) //nolint:gosec // installed by the user
 		},

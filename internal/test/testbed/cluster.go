@@ -20,8 +20,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/goccy/go-yaml"
 	"github.com/jackc/pgx/v5/pgconn"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha"
@@ -232,8 +232,7 @@ func (c *Cluster) prepare(node *clusterNode, first bool) error {
 	}
 	settings := c.settings(node, first)
 	if c.cfg.Service {
-		var err error
-		if settings, err = c.byService(node, first, settings); err != nil {
+		if err := c.byService(node, first, settings); err != nil {
 			return err
 		}
 	}
@@ -242,64 +241,64 @@ func (c *Cluster) prepare(node *clusterNode, first bool) error {
 			return err
 		}
 	}
-	text, err := yaml.Marshal(settings)
+	text, err := yaml.Dump(settings)
 	if err != nil {
 		return err
 	}
 	return os.WriteFile(node.config(), text, 0o600)
 }
 
-// settings returns a node's configuration, with the keys in their conventional order.
-func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
-	settings := yaml.MapSlice{
-		{Key: "cluster", Value: clusterName},
-		{Key: "node", Value: node.name},
-		{Key: "bootstrap", Value: first},
-		{Key: "dcs", Value: c.store(node)},
-		{Key: "postgres", Value: yaml.MapSlice{
-			{Key: "bin_dir", Value: c.cfg.BinDir},
-			{Key: "data_dir", Value: node.data()},
-			{Key: "state_dir", Value: node.state()},
-			{Key: "socket_dir", Value: node.socket()},
-			{Key: "listen", Value: node.address()},
-			{Key: "port", Value: node.port},
-			{Key: "log", Value: node.server()},
-			{Key: "replication", Value: yaml.MapSlice{
-				{Key: "user", Value: replicationRole},
-				{Key: "password", Value: c.replication},
-			}},
-			{Key: "parameters", Value: c.cfg.Parameters},
-			{Key: "hba", Value: []string{clientRule(node)}},
-		}},
-		{Key: "api", Value: c.apiSection(node)},
-		{Key: "log", Value: yaml.MapSlice{{Key: "level", Value: c.cfg.LogLevel}}},
+// settings returns a node's configuration.
+func (c *Cluster) settings(node *clusterNode, first bool) map[string]any {
+	settings := map[string]any{
+		"cluster":   clusterName,
+		"node":      node.name,
+		"bootstrap": first,
+		"dcs":       c.store(node),
+		"postgres": map[string]any{
+			"bin_dir":    c.cfg.BinDir,
+			"data_dir":   node.data(),
+			"state_dir":  node.state(),
+			"socket_dir": node.socket(),
+			"listen":     node.address(),
+			"port":       node.port,
+			"log":        node.server(),
+			"replication": map[string]any{
+				"user":     replicationRole,
+				"password": c.replication,
+			},
+			"parameters": c.cfg.Parameters,
+			"hba":        []string{clientRule(node)},
+		},
+		"api": c.apiSection(node),
+		"log": map[string]any{"level": c.cfg.LogLevel},
 	}
 	if node.witness {
-		setItem(settings, "postgres", slices.DeleteFunc(sectionOf(settings, "postgres"), func(item yaml.MapItem) bool {
-			return slices.Contains([]any{"bin_dir", "data_dir", "socket_dir", "log"}, item.Key)
-		}))
-		settings = append(settings, yaml.MapItem{Key: "witness", Value: yaml.MapSlice{{Key: "enabled", Value: true}, {Key: "dir", Value: node.data()}}})
+		for _, key := range []string{"bin_dir", "data_dir", "socket_dir", "log"} {
+			delete(section(settings, "postgres"), key)
+		}
+		settings["witness"] = map[string]any{"enabled": true, "dir": node.data()}
 	}
 	if len(c.cfg.Names) == 1 {
-		settings = append(settings, yaml.MapItem{Key: "single_node", Value: true})
+		settings["single_node"] = true
 	}
 	if c.cfg.Net != nil && !c.cfg.Untrusted {
-		settings = append(settings, yaml.MapItem{Key: "trusted_network", Value: true})
+		settings["trusted_network"] = true
 	}
 	if c.cfg.NoCommitModule {
-		setItem(settings, "postgres", append(sectionOf(settings, "postgres"), yaml.MapItem{Key: "protect_commits", Value: false}))
+		section(settings, "postgres")["protect_commits"] = false
 	}
 	if zone := c.cfg.Zones[node.name]; zone != "" {
-		settings = append(settings, yaml.MapItem{Key: "zone", Value: zone})
+		settings["zone"] = zone
 	}
 	if c.cfg.Mode != "" {
-		settings = append(settings, yaml.MapItem{Key: "mode", Value: c.cfg.Mode})
+		settings["mode"] = c.cfg.Mode
 	}
 	if c.cfg.Follows != nil {
 		if !node.witness {
-			settings = append(settings, yaml.MapItem{Key: "bootstrap_from", Value: "standby"})
+			settings["bootstrap_from"] = "standby"
 		}
-		settings = append(settings, yaml.MapItem{Key: "standby_cluster", Value: yaml.MapSlice{{Key: "hosts", Value: c.cfg.Follows.Addresses()}}})
+		settings["standby_cluster"] = map[string]any{"hosts": c.cfg.Follows.Addresses()}
 	}
 	if t := c.cfg.Timing.Defaults(); c.cfg.Timing != (ha.Timing{}) {
 		timing := map[string]string{
@@ -309,7 +308,7 @@ func (c *Cluster) settings(node *clusterNode, first bool) yaml.MapSlice {
 		if c.cfg.Timing.Silence != 0 { // older releases reject this key
 			timing["silence"] = max(t.Silence, 0).String()
 		}
-		settings = append(settings, yaml.MapItem{Key: "timing", Value: timing})
+		settings["timing"] = timing
 	}
 	return settings
 }
@@ -321,10 +320,11 @@ func clientRule(node *clusterNode) string {
 
 // apiSection returns the api section of a node's configuration. pghad requires a password if other
 // hosts can reach the API.
-func (c *Cluster) apiSection(node *clusterNode) yaml.MapSlice {
-	section := yaml.MapSlice{{Key: "listen", Value: node.at(node.api)}}
+func (c *Cluster) apiSection(node *clusterNode) map[string]any {
+	section := map[string]any{"listen": node.at(node.api)}
 	if node.host != nil {
-		section = append(section, yaml.MapItem{Key: "username", Value: agentUser}, yaml.MapItem{Key: "password", Value: c.api})
+		section["username"] = agentUser
+		section["password"] = c.api
 	}
 	return section
 }
@@ -364,27 +364,27 @@ func (c *Cluster) memberURL(node *clusterNode, port int) string {
 }
 
 // store returns the dcs section of a node's configuration.
-func (c *Cluster) store(node *clusterNode) yaml.MapSlice {
+func (c *Cluster) store(node *clusterNode) map[string]any {
 	if object := c.cfg.Store.object; object != nil {
 		return object.section(c.cfg.Store.Kind)
 	}
-	section := yaml.MapSlice{{Key: "type", Value: c.cfg.Store.Kind}, {Key: "endpoints", Value: c.cfg.Store.Endpoints}}
+	section := map[string]any{"type": c.cfg.Store.Kind, "endpoints": c.cfg.Store.Endpoints}
 	if c.cfg.Store.Kind != StoreEmbedded {
 		return section
 	}
-	members := yaml.MapSlice{}
+	members := map[string]any{}
 	for _, n := range c.nodes {
-		members = append(members, yaml.MapItem{Key: n.name, Value: c.memberURL(n, n.peer)})
+		members[n.name] = c.memberURL(n, n.peer)
 	}
-	section = append(section, yaml.MapItem{Key: "embedded", Value: yaml.MapSlice{
-		{Key: "listen", Value: c.memberURL(node, node.client)},
-		{Key: "members", Value: members},
-		{Key: "data_dir", Value: filepath.Join(node.dir, "etcd")},
-	}})
+	section["embedded"] = map[string]any{
+		"listen":   c.memberURL(node, node.client),
+		"members":  members,
+		"data_dir": filepath.Join(node.dir, "etcd"),
+	}
 	if c.files != nil {
-		section = append(section, yaml.MapItem{Key: "tls", Value: yaml.MapSlice{
-			{Key: "ca_file", Value: c.files.CA}, {Key: "cert_file", Value: c.files.Cert}, {Key: "key_file", Value: c.files.Key},
-		}})
+		section["tls"] = map[string]any{
+			"ca_file": c.files.CA, "cert_file": c.files.Cert, "key_file": c.files.Key,
+		}
 	}
 	return section
 }

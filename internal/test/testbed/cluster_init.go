@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 )
 
 // NewInitCluster creates a cluster from `pghad init` without starting it, for a test that uses many
@@ -96,16 +96,16 @@ func (c *Cluster) amend(node *clusterNode) error {
 			section(postgres, "parameters")[name] = value
 		}
 	}
-	for _, item := range c.settings(node, false) {
-		if slices.Contains([]any{"log", "mode", "timing", "witness"}, item.Key) {
-			file[fmt.Sprint(item.Key)] = item.Value
+	for key, value := range c.settings(node, false) {
+		if slices.Contains([]string{"log", "mode", "timing", "witness"}, key) {
+			file[key] = value
 		}
 	}
 	if embedded, has := section(file, "dcs")["embedded"].(map[string]any); has {
 		embedded["data_dir"] = filepath.Join(node.dir, "etcd")
 		c.cfg.Store.Endpoints = append(c.cfg.Store.Endpoints, fmt.Sprint(embedded["listen"]))
 	}
-	if text, err = yaml.Marshal(file); err != nil {
+	if text, err = yaml.Dump(file); err != nil {
 		return err
 	}
 	return os.WriteFile(node.config(), text, 0o600)

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/goccy/go-yaml"
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/reaper"

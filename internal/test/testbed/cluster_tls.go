@@ -8,13 +8,12 @@ import (
 	"net/netip"
 	"path/filepath"
 
-	"github.com/goccy/go-yaml"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // withTLS changes a node's settings to require TLS for replication. All servers share one
 // certificate that covers all their addresses.
-func (c *Cluster) withTLS(settings yaml.MapSlice) error {
+func (c *Cluster) withTLS(settings map[string]any) error {
 	if c.servers == nil {
 		var addresses []netip.Addr
 		for _, other := range c.nodes {
@@ -35,33 +34,14 @@ func (c *Cluster) withTLS(settings yaml.MapSlice) error {
 		}
 		c.servers = &files
 	}
-	postgres := sectionOf(settings, "postgres")
+	postgres := section(settings, "postgres")
 	parameters := map[string]string{"ssl": "on", "ssl_cert_file": c.servers.Cert, "ssl_key_file": c.servers.Key}
 	maps.Copy(parameters, c.cfg.Parameters)
-	setItem(postgres, "parameters", parameters)
-	setItem(postgres, "replication", append(sectionOf(postgres, "replication"),
-		yaml.MapItem{Key: "sslmode", Value: "verify-full"}, yaml.MapItem{Key: "sslrootcert", Value: c.servers.CA},
-		yaml.MapItem{Key: "sslcert", Value: c.servers.Cert}, yaml.MapItem{Key: "sslkey", Value: c.servers.Key}))
+	postgres["parameters"] = parameters
+	maps.Copy(section(postgres, "replication"), map[string]any{
+		"sslmode": "verify-full", "sslrootcert": c.servers.CA, "sslcert": c.servers.Cert, "sslkey": c.servers.Key,
+	})
 	return nil
-}
-
-// sectionOf returns the mapping stored under a key.
-func sectionOf(settings yaml.MapSlice, key string) yaml.MapSlice {
-	for _, item := range settings {
-		if section, ok := item.Value.(yaml.MapSlice); ok && item.Key == key {
-			return section
-		}
-	}
-	return nil
-}
-
-// setItem replaces the value of an existing key.
-func setItem(settings yaml.MapSlice, key string, value any) {
-	for i := range settings {
-		if settings[i].Key == key {
-			settings[i].Value = value
-		}
-	}
 }
 
 // DialReplication opens a replication connection to a node with the replication password, with or

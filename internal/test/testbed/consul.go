@@ -5,8 +5,6 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/goccy/go-yaml"
-
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/consul"
 )
@@ -32,7 +30,7 @@ func newConsul(program string, host *Host, cfg StoreConfig) (*objectServer, erro
 		acl { enabled = true default_policy = "deny" tokens { master = %q } }`, ports[0], ports[1], ports[2], ConsulToken)
 	return &objectServer{
 		endpoint: host.url(ports[0]),
-		settings: yaml.MapSlice{{Key: "password", Value: ConsulToken}},
+		settings: map[string]any{"password": ConsulToken},
 		command: func() *exec.Cmd {
 			return exec.Command(program, "agent", "-server", "-bootstrap", "-node=a", "-bind="+address, "-client="+address, "-data-dir="+data, "-hcl="+settings) //nolint:gosec // installed by the user
 		},

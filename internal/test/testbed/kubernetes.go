@@ -18,7 +18,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/goccy/go-yaml"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/kubernetes"
@@ -99,11 +99,11 @@ func newKubernetes(program string, host *Host, cfg StoreConfig) (*objectServer, 
 // writeKubeconfig writes a user's kubeconfig and returns its path. The file refers to the CA
 // certificate that NewCertificate wrote to the same directory.
 func writeKubeconfig(dir, endpoint, token string) (string, error) {
-	text, err := yaml.Marshal(yaml.MapSlice{
-		{Key: "current-context", Value: "test"},
-		{Key: "contexts", Value: []any{map[string]any{"name": "test", "context": map[string]string{"cluster": "test", "user": token, "namespace": "default"}}}},
-		{Key: "clusters", Value: []any{map[string]any{"name": "test", "cluster": map[string]string{"server": endpoint, "certificate-authority": "ca.pem"}}}},
-		{Key: "users", Value: []any{map[string]any{"name": token, "user": map[string]string{"token": token}}}},
+	text, err := yaml.Marshal(map[string]any{
+		"current-context": "test",
+		"contexts":        []any{map[string]any{"name": "test", "context": map[string]string{"cluster": "test", "user": token, "namespace": "default"}}},
+		"clusters":        []any{map[string]any{"name": "test", "cluster": map[string]string{"server": endpoint, "certificate-authority": "ca.pem"}}},
+		"users":           []any{map[string]any{"name": token, "user": map[string]string{"token": token}}},
 	})
 	path := filepath.Join(dir, kubeconfigOf(token))
 	if err == nil {

@@ -3,11 +3,10 @@ package testbed
 import (
 	"context"
 	"fmt"
+	"maps"
 	"os/exec"
 	"path/filepath"
 	"time"
-
-	"github.com/goccy/go-yaml"
 
 	"github.com/pghad/pghad/dcs"
 )
@@ -15,7 +14,7 @@ import (
 // objectServer is the server of a store that keeps each cluster in a single object.
 type objectServer struct {
 	endpoint string
-	settings yaml.MapSlice // keys of a node's dcs section other than type and endpoints
+	settings map[string]any // keys of a node's dcs section other than type and endpoints
 	// For Kubernetes only: the server certificate, the user that nodes and clients authenticate as,
 	// and that user's kubeconfig, which nodes use instead of endpoints.
 	files            Certificate
@@ -85,12 +84,13 @@ func (s *Store) OpenObject(endpoint, object string) (dcs.Store, error) {
 }
 
 // section returns the dcs section of a node's configuration.
-func (o *objectServer) section(kind string) yaml.MapSlice {
-	section := yaml.MapSlice{{Key: "type", Value: kind}}
+func (o *objectServer) section(kind string) map[string]any {
 	if o.kubeconfig != "" {
-		return append(section, yaml.MapItem{Key: "kubeconfig", Value: o.kubeconfig})
+		return map[string]any{"type": kind, "kubeconfig": o.kubeconfig}
 	}
-	return append(append(section, yaml.MapItem{Key: "endpoints", Value: []string{o.endpoint}}), o.settings...)
+	section := map[string]any{"type": kind, "endpoints": []string{o.endpoint}}
+	maps.Copy(section, o.settings)
+	return section
 }
 
 // Start starts all stopped servers and waits until they are ready.

@@ -150,6 +150,22 @@ func TestPackage(t *testing.T) {
 	require.Contains(t, sh("apt-get -qq install /next.deb"), "systemctl restart pghad")
 	c.equal(started, c.must(n, startTime...))
 
+	const showPID = "systemctl show --value --property=MainPID pghad"
+	pid := sh(showPID)
+	sh("echo 'tags: {nosync:true}' >>" + configFile)
+	require.Contains(t, sh("if apt-get -qq reinstall /next.deb 2>&1; then exit 1; fi"), ":8: tags: ")
+	c.equal(pid, sh(showPID))
+	c.equal(started, c.must(n, startTime...))
+	sh("sed -i '$d' " + configFile)
+	require.Contains(t, sh("dpkg --configure pghad"), "systemctl restart pghad")
+
+	// The check uses the variables of the service.
+	sh(`sed -i /^node:/d ` + configFile + `; mkdir -p /etc/systemd/system/pghad.service.d
+		printf '[Service]\nEnvironment=PGHAD_NODE=db1\n' >/etc/systemd/system/pghad.service.d/node.conf
+		systemctl daemon-reload; systemctl restart pghad`)
+	require.Contains(t, sh("dpkg --install /next.deb"), "systemctl restart pghad")
+	sh("echo 'node: db1' >>" + configFile)
+
 	sh(`install -D -m 644 /usr/share/doc/pghad/examples/pghad-hardening.conf /etc/systemd/system/pghad.service.d/hardening.conf
 		systemctl daemon-reload; systemctl restart pghad`)
 	c.primary()

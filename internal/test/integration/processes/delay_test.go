@@ -23,7 +23,7 @@ func startDelayed(t *testing.T, nosync bool) delayedCluster {
 	t.Helper()
 	c := delayedCluster{start(t, "etcd", 3)}
 	if nosync {
-		c.configure("\napi:", "\ntags:\n  nosync: true\napi:")
+		c.configure("\npostgres:", "\ntags:\n  nosync: true\npostgres:")
 		c.awaitRecords("a quorum without c", func(r stored.Cluster) bool { return len(r.Quorum.Value.Members) == 1 })
 	}
 	c.configure("shared_buffers: ", "recovery_min_apply_delay: 1h\n    shared_buffers: ")

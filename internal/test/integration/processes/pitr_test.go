@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/goccy/go-yaml"
 	"github.com/stretchr/testify/require"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
@@ -43,28 +43,22 @@ func (c *cluster) readConfig(name string, into any) {
 // configureAll merges YAML into the configuration of each node and restarts pghad.
 func (c *cluster) configureAll(added string) {
 	c.t.Helper()
-	var more yaml.MapSlice
+	var more map[string]any
 	require.NoError(c.t, yaml.Unmarshal([]byte(added), &more))
 	for _, name := range []string{"c", "b", "a"} {
-		var settings yaml.MapSlice
+		var settings map[string]any
 		c.readConfig(name, &settings)
-		for _, item := range more {
-			at := -1
-			for i := range settings {
-				if settings[i].Key == item.Key {
-					at = i
-				}
-			}
-			if at < 0 {
-				settings = append(settings, item)
+		for key, value := range more {
+			if settings[key] == nil {
+				settings[key] = value
 				continue
 			}
-			old, isMap := settings[at].Value.(map[string]any)
-			added, alsoMap := item.Value.(map[string]any)
-			require.True(c.t, isMap && alsoMap, "%v", item.Key)
+			old, isMap := settings[key].(map[string]any)
+			added, alsoMap := value.(map[string]any)
+			require.True(c.t, isMap && alsoMap, key)
 			maps.Copy(old, added)
 		}
-		text, err := yaml.Marshal(settings)
+		text, err := yaml.Dump(settings)
 		require.NoError(c.t, err)
 		require.NoError(c.t, os.WriteFile(c.configFile(name), text, 0o600))
 		require.NoError(c.t, c.StopAgent(c.waitCtx(), name))
