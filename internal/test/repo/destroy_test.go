@@ -30,13 +30,14 @@ var testPrograms = []string{"./test/...", "./internal/test/testbed/...", "./inte
 // the same function, with the reason why they are safe. Prefer adding the check to adding an entry.
 // If you add an entry, update "Orders" in docs/protocol.md.
 var unchecked = map[string]struct{ calls, reason string }{
-	"internal/app/replace/journal": {"RemoveAll:2 Rename:2 SetAside:1 SetAsidePrimary:1 TakeBack:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check"},
+	"internal/app/replace/journal": {"DeleteTablespaceVersion:1 DeleteUnused:1 RemoveAll:3 Rename:2 SetAside:2 SetAsidePrimary:1 Shelve:1 TakeBack:1 Undo:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check; putBack and Void call mayAbandon, which has the check, before a rollback"},
 	"internal/app/daemon":          {"Rename:1", "a log file"},
 	"internal/app/replace":         {"DeleteUnused:1 RemoveAll:6", "the scratch directory of pg_upgrade --check; the unused copy of an online restore"},
 	"internal/app/embedded":        {"RemoveAll:5 Rename:3", "the files of the embedded etcd"},
-	"internal/app/setup":           {"RemoveAll:1 Rename:3", "pghad reset renames the directories of a stopped node, and a conversion one without tables; the scratch directory of a rehearsal; a single configuration file"},
-	"internal/app/convert":         {"RemoveAll:2", "pghad's own replication slots; the prepared configuration of pghad leave"},
-	"internal/app/cli":             {"Undo:1", "removes the configuration files that a failed join has just written"},
+	"internal/app/setup":           {"RemoveAll:1 Rename:3 Undo:1", "pghad reset renames the directories of a stopped node, and a conversion one without tables; the scratch directory of a rehearsal; a single configuration file; the configuration files that a failed join has just written"},
+	"internal/app/convert":         {"Rename:1", "the hold file"},
+	"internal/app/leave":           {"RemoveAll:1 Rename:2", "the prepared configuration of pghad leave; single configuration files"},
+	"internal/app/handover":        {"RemoveAll:1 Rename:1", "pghad's own replication slots"},
 	"internal/durable":             {"Rename:1", "replaces a single file"},
 	"internal/postgres/process":    {"Rename:1", "the guard's log"},
 	"internal/postgres/module":     {"RemoveAll:1 Rename:1", "its own scratch directory; replaces the module's file"},
@@ -44,12 +45,14 @@ var unchecked = map[string]struct{ calls, reason string }{
 
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg":                           {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
-	"pg/pgctl":                     {"Clone:1 RemoveAll:7 Rename:8 Rewind:1", "Rewind and Clone, also of a witness; scratch directories; saved diverged WAL; fetched WAL"},
+	"pg/pgctl":                     {"Clone:1 RemoveAll:3 Rename:2 Rewind:1", "Rewind and Clone; scratch directories; saved diverged WAL; fetched WAL"},
+	"pg/pgctl/internal/trial":      {"RemoveAll:2", "the scratch directory of a trial"},
+	"pg/pgctl/internal/witness":    {"RemoveAll:1 Rename:6", "the clone of a witness, and the WAL that it retains"},
 	"internal/postgres/former":     {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
 	"internal/postgres/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},
 	"internal/postgres/swap":       {"MoveContent:4 RemoveAll:8 RemoveContent:2 Rename:8", "the directory swap of a clone; the merge of a rewound outline; Retain; the move of new WAL to its volume"},
 	"internal/postgres/major":      {"RemoveAll:5", "the scratch, log, seed and target directories of an upgrade"},
-	"internal/postgres/walarchive": {"RemoveAll:1", "the scratch directory of one request"},
+	"internal/postgres/walarchive": {"RemoveAll:2", "the scratch directories of requests"},
 	"pg/pgctl/internal/walstore":   {"Rename:3", "the segments of a witness that pg.Controller.KeepWAL has released"},
 }
 

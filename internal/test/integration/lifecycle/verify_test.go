@@ -39,7 +39,8 @@ func (c *cluster) list(n *node) (view clusterview.View, err error) {
 	if text == "" {
 		return view, err
 	}
-	return view, json.Unmarshal([]byte(text), &view)
+	err = json.Unmarshal([]byte(text), &view)
+	return view, err
 }
 
 // primary waits until a node accepts writes, and returns that node.
