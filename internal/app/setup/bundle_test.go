@@ -172,7 +172,7 @@ func TestJoinRefusesOtherBundles(t *testing.T) {
 	before := contents(t, there)
 	for _, b := range []Bundle{bundleFor(t, here, Node{Name: "n3"}), bundleFor(t, first(t), Node{Name: "n2"})} {
 		_, err := Join(b, there)
-		require.ErrorIs(t, err, ErrExists)
+		require.ErrorIs(t, err, errExists)
 	}
 	require.Equal(t, before, contents(t, there))
 	_, err := Join(bundleFor(t, here, Node{Name: "n4", Address: "203.0.113.4"}), place(t))
@@ -193,17 +193,17 @@ func TestStartOver(t *testing.T) {
 	other := place(t)
 	other.DataDir = here.DataDir
 	_, _, err := New(clusterOf(t, three, "embedded"), Options{Place: other, Now: time.Now()})
-	require.ErrorIs(t, err, ErrExists)
+	require.ErrorIs(t, err, errExists)
 	initial := bundleFor(t, first(t), Node{Name: "n2"})
 	initial.Initial = true
 	_, err = Join(initial, other)
-	require.ErrorIs(t, err, ErrExists)
+	require.ErrorIs(t, err, errExists)
 
 	pidFile, err := os.Create(filepath.Join(here.DataDir, "postmaster.pid"))
 	require.NoError(t, err)
 	require.NoError(t, json.NewEncoder(pidFile).Encode(os.Getpid()))
 	_, err = here.Reset(cfg, time.Now())
-	require.ErrorIs(t, err, ErrRunning)
+	require.ErrorIs(t, err, errRunning)
 	require.NoError(t, pidFile.Close())
 
 	before := len(contents(t, here))
@@ -238,13 +238,13 @@ func TestReplaceLostCA(t *testing.T) {
 	ca := func() *Issuer { return issuerOf(t, places["n2"]) }
 	_, err := ca().Bundles(t.Context(), ca().Cluster.Nodes, time.Now())
 	require.ErrorContains(t, err, "pghad rotate ca")
-	_, err = ca().NewCA(time.Now()) // These bundles are lost.
+	_, err = ca().newCA(time.Now()) // These bundles are lost.
 	require.NoError(t, err)
-	round(ca().NewCA(time.Now()))
-	round(ca().NewCA(time.Now()))
+	round(ca().newCA(time.Now()))
+	round(ca().newCA(time.Now()))
 	require.Len(t, readCertificates(ca().shared.Files[caFile]), 2)
-	_, err = ca().FinishCA(t.Context(), time.Now())
-	require.ErrorIs(t, err, ErrNotReady)
+	_, err = ca().finishCA(t.Context(), time.Now())
+	require.ErrorIs(t, err, errNotReady)
 	round(ca().Bundles(t.Context(), ca().Cluster.Nodes, time.Now()))
 
 	failing := ca()
@@ -252,20 +252,20 @@ func TestReplaceLostCA(t *testing.T) {
 	require.NoError(t, os.Mkdir(obstacle, 0o700))
 	keyBefore, err := os.Stat(places["n2"].path(authorityKey))
 	require.NoError(t, err)
-	_, err = failing.FinishCA(t.Context(), time.Now())
+	_, err = failing.finishCA(t.Context(), time.Now())
 	require.Error(t, err)
 	keyAfter, err := os.Stat(places["n2"].path(authorityKey))
 	require.NoError(t, err)
 	require.True(t, os.SameFile(keyBefore, keyAfter), "the keys must stay until the old CA is recorded as retired")
 	require.NoError(t, os.Remove(obstacle))
 
-	round(ca().FinishCA(t.Context(), time.Now()))
+	round(ca().finishCA(t.Context(), time.Now()))
 	require.False(t, trusts("n3", "n1"))
 	require.Equal(t, 1, strings.Count(ca().keys, "BEGIN"))
 	require.NoDirExists(t, places["n3"].path("authority"))
 
 	_, err = Join(bundleFor(t, places["n1"], Node{Name: "n3"}), places["n3"])
-	require.ErrorIs(t, err, ErrExists, "the replaced CA must not issue certificates")
+	require.ErrorIs(t, err, errExists, "the replaced CA must not issue certificates")
 	join(t, bundleFor(t, places["n2"], Node{Name: "n1"}), places["n1"])
 	require.True(t, trusts("n3", "n1") && trusts("n1", "n3"))
 }

@@ -270,9 +270,9 @@ func (c *Cluster) database() string {
 	return cmp.Or(strings.ReplaceAll(c.Name, "-", "_"), "app")
 }
 
-// UnreachableMembers returns the other members of the embedded etcd that do not accept connections.
+// unreachableMembers returns the other members of the embedded etcd that do not accept connections.
 // A new store starts only when all members are running.
-func (c *Cluster) UnreachableMembers(ctx context.Context, own string) []string {
+func (c *Cluster) unreachableMembers(ctx context.Context, own string) []string {
 	var unreachable []string
 	for _, node := range c.Nodes {
 		if node.Name == own || !slices.Contains(c.Store.Members, node.Name) {

@@ -28,10 +28,10 @@ const userObjects = `SELECT count(*) FROM (
  UNION ALL SELECT oid FROM pg_subscription UNION ALL SELECT oid FROM pg_foreign_data_wrapper
  UNION ALL SELECT 16384 FROM pg_largeobject_metadata UNION ALL SELECT 16384 FROM pg_replication_slots) o WHERE oid >= 16384`
 
-// DisableDefaultServer ensures that the server that Debian creates when PostgreSQL is installed
+// disableDefaultServer ensures that the server that Debian creates when PostgreSQL is installed
 // does not use the node's port, now or after a reboot. It returns a description of what it changed,
 // or "" if there was no conflict. The server's data is retained.
-func (p Place) DisableDefaultServer(ctx context.Context, port int) (change string, err error) {
+func (p Place) disableDefaultServer(ctx context.Context, port int) (change string, err error) {
 	const configDir = "/etc/postgresql"
 	dir := p.socketDir()
 	if dir == "" {
@@ -174,7 +174,7 @@ func (p Place) stopDebianServer(ctx context.Context, configDir, socketDir, port 
 	// systemctl also succeeds if the server was started without systemd and keeps running.
 	if process, _ := procfs.Read(postmaster); process.Alive() { // The result is zero after an error.
 		return false, fmt.Errorf("could not stop the server on port %s: process %d %w after %s was stopped; "+
-			"stop the server with pg_ctlcluster, and run the command again", port, postmaster, ErrRunning, unit)
+			"stop the server with pg_ctlcluster, and run the command again", port, postmaster, errRunning, unit)
 	}
 	if err := checkPortFree(ctx, port); err != nil {
 		return false, fmt.Errorf("port %s is unavailable after %s was stopped: %w; stop the program that uses it, and run the command again", port, unit, err)

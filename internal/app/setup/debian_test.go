@@ -36,7 +36,7 @@ func TestStopDebianServer(t *testing.T) {
 		want      error
 	}{
 		"default server":          {},
-		"started without systemd": {unmanaged: true, want: ErrRunning},
+		"started without systemd": {unmanaged: true, want: errRunning},
 		"port stays in use":       {portTaken: true, want: syscall.EADDRINUSE},
 		"user data":               {userData: true},
 	} {

@@ -78,6 +78,6 @@ func TestResetRefusesSingleUserMode(t *testing.T) {
 	require.NoError(t, os.WriteFile(lock, fmt.Appendln(nil, -backend.Process.Pid), 0o600))
 
 	_, err := Place{File: filepath.Join(dir, "pghad.yaml")}.Reset(cfg, time.Now())
-	require.ErrorIs(t, err, ErrRunning)
+	require.ErrorIs(t, err, errRunning)
 	require.FileExists(t, lock)
 }

@@ -56,9 +56,9 @@ func HasCAKey(cfg *config.Config) bool {
 	return !info.ModTime().Before(created.Add(-timestampError))
 }
 
-// DropRemoved moves the nodes that an operator has removed to c.Former, so that a rotation gives them no
+// dropRemoved moves the nodes that an operator has removed to c.Former, so that a rotation gives them no
 // new credentials.
-func (c *Cluster) DropRemoved(now stored.Cluster) {
+func (c *Cluster) dropRemoved(now stored.Cluster) {
 	removed := now.Removed()
 	var remaining []Node
 	for _, node := range c.Nodes {

@@ -32,7 +32,7 @@ func TestBundleIsNeverRevoked(t *testing.T) {
 	issuer := issuerOf(t, first(t))
 	var records stored.Cluster
 	records.Certificates.Value.RevokedBefore = map[string]time.Time{"n1": time.Now().Add(time.Hour)} // by a clock that is ahead
-	issuer.LearnRevocations(records)
+	issuer.learnRevocations(records)
 	bundles, err := issuer.Bundles(t.Context(), issuer.Cluster.Nodes[:1], time.Now())
 	require.NoError(t, err)
 	revoked := certs.Revocations{Cluster: issuer.Cluster.Name, Before: records.Certificates.Value.RevokedBefore}
@@ -42,10 +42,10 @@ func TestBundleIsNeverRevoked(t *testing.T) {
 func TestRemovedNodeGetsNoNewCredentials(t *testing.T) {
 	t.Parallel()
 	issuer := issuerOf(t, first(t))
-	issuer.Cluster.DropRemoved(stored.Cluster{Removals: []string{"n3"}})
+	issuer.Cluster.dropRemoved(stored.Cluster{Removals: []string{"n3"}})
 	bundles, err := issuer.Bundles(t.Context(), issuer.Cluster.Nodes, time.Now())
 	require.NoError(t, err)
 	require.Len(t, bundles, 2)
-	_, err = issuer.Cluster.Known("n3")
+	_, err = issuer.Cluster.known("n3")
 	require.NoError(t, err, "pghad bundle can add the node again")
 }

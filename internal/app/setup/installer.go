@@ -41,15 +41,15 @@ type Installer struct {
 
 func (in *Installer) sayLine(line string) { in.Sayf("%s", line) }
 
-// WithExitCode assigns an exit code to an error from this package: task.ExitRefused if the state of the
-// host or cluster prevents the operation, task.ExitFailed for a disk failure, and otherwise task.ExitUsage.
+// WithExitCode assigns an exit code to an error from this package: a refusal if the state of the host
+// or cluster prevents the operation, a failure for a disk error, and otherwise a usage error.
 func WithExitCode(err error) error {
 	if _, told := errors.AsType[*config.Error](err); told {
 		return err
 	}
 	code := task.ExitUsage
 	switch {
-	case errors.Is(err, ErrExists), errors.Is(err, ErrNotReady), errors.Is(err, ErrRunning):
+	case errors.Is(err, errExists), errors.Is(err, errNotReady), errors.Is(err, errRunning):
 		code = task.ExitRefused
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT),
 		errors.Is(err, syscall.EIO), errors.Is(err, syscall.EBUSY):
@@ -67,7 +67,7 @@ func (in *Installer) prepareNode(ctx context.Context, cfg *config.Config, member
 	if err := checkAPIPort(ctx, cfg); err != nil { // The server of another cluster is not Debian's.
 		return err
 	}
-	change, err := in.Place.DisableDefaultServer(ctx, cfg.Postgres.Port)
+	change, err := in.Place.disableDefaultServer(ctx, cfg.Postgres.Port)
 	if err != nil {
 		return task.Refused(err)
 	}
@@ -104,12 +104,12 @@ func checkFixedPort(ctx context.Context, address string) error {
 		return nil
 	}
 	return task.Exit(task.ExitUsage, fmt.Errorf("%s is already in use; "+
-		"unless it belongs to another cluster, stop the program that uses it; %s", address, OneClusterPerHost))
+		"unless it belongs to another cluster, stop the program that uses it; %s", address, oneClusterPerHost))
 }
 
-// occupy keeps other units from starting the data directory of a new node; see Place.Occupy.
+// occupy keeps other units from starting the data directory of a new node; see Place.occupy.
 func (in *Installer) occupy(ctx context.Context, dataDir string, limits Limits) error {
-	services, err := in.Place.Occupy(ctx, dataDir, limits)
+	services, err := in.Place.occupy(ctx, dataDir, limits)
 	for _, s := range services {
 		in.Sayf("added a drop-in to %s, so that it no longer starts PostgreSQL in %s", s.Unit, dataDir)
 	}
@@ -171,7 +171,7 @@ func (in *Installer) StartNode(ctx context.Context) error {
 
 // WarnAboutZones warns if a cluster with the given layout would not survive the loss of every zone.
 func (in *Installer) WarnAboutZones(cluster Cluster, layout zones.Layout) {
-	if problem := cluster.ZoneProblem(layout); problem != "" {
+	if problem := cluster.zoneProblem(layout); problem != "" {
 		in.Sayf("warning: %s", problem)
 	}
 }

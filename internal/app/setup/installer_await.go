@@ -48,7 +48,7 @@ func (in *Installer) awaitCluster(ctx context.Context, timeout time.Duration, cl
 		if last == nil {
 			return in.Print(fmt.Sprintf("cluster %s is accepting writes; run pghad list to see its nodes\n", cluster.Name))
 		}
-		if silent := cluster.UnreachableMembers(ctx, node); !answered && len(silent) > 0 {
+		if silent := cluster.unreachableMembers(ctx, node); !answered && len(silent) > 0 {
 			return in.Print(fmt.Sprintf("cluster %s is waiting for %s to join\n", cluster.Name, strings.Join(silent, " and ")))
 		}
 		if timectx.Pause(ctx, time.Second/2) != nil {

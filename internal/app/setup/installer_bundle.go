@@ -25,12 +25,12 @@ func (in *Installer) Bundle(ctx context.Context, node Node, placement Placement)
 	}
 	members := refreshMembers(ctx, in.Place, &issuer.Cluster)
 	if node.Address == "" {
-		if node, err = issuer.Cluster.Known(node.Name); err != nil {
+		if node, err = issuer.Cluster.known(node.Name); err != nil {
 			return WithExitCode(fmt.Errorf("%w; specify NODE=ADDRESS to add a new node", err))
 		}
 	}
 	records, readErr := in.Records(ctx)
-	issuer.LearnRevocations(records)
+	issuer.learnRevocations(records)
 	layout, err := placement.apply(&issuer.Cluster, node.Name, records, readErr)
 	if err != nil {
 		return err
@@ -96,9 +96,9 @@ func (p Placement) apply(cluster *Cluster, node string, now stored.Cluster, read
 	if refusal != nil {
 		return nil, task.Refused(fmt.Errorf("cannot create a bundle for %s: %w", node, refusal))
 	}
-	cluster.SetWitness(node, witness)
+	cluster.setWitness(node, witness)
 	if p.Zone != "" {
-		cluster.SetZone(node, p.Zone)
+		cluster.setZone(node, p.Zone)
 	}
 
 	layout := cluster.Layout()

@@ -37,7 +37,7 @@ func CheckBundlePaths(dir string, nodes []Node) error {
 		return nil
 	}
 	return WithExitCode(fmt.Errorf("%s %w; nothing was changed; if the earlier bundles are installed or no longer needed, run: rm %s",
-		found[0], ErrExists, strings.Join(found, " ")))
+		found[0], errExists, strings.Join(found, " ")))
 }
 
 // writeBundles writes either all bundles or none, readable by the user who ran sudo. The returned

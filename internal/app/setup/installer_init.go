@@ -20,7 +20,7 @@ import (
 // CheckInit performs the checks that precede both an empty cluster and a conversion. The storePaths
 // argument has the source path of each file in Options.StoreFiles.
 func (in *Installer) CheckInit(ctx context.Context, cluster Cluster, self Node, options Options, storePaths map[string]string) error {
-	if !options.TrustedNetwork && !Completed(cluster, options) {
+	if !options.TrustedNetwork && !completed(cluster, options) {
 		if err := refuseExposedStore(ctx, cluster, storePaths); err != nil {
 			return err
 		}
@@ -55,7 +55,7 @@ func refuseExposedStore(ctx context.Context, cluster Cluster, paths map[string]s
 // Init creates an empty cluster whose first node is this host. With SSH, a repeated call installs
 // the bundles that an earlier one has left.
 func (in *Installer) Init(ctx context.Context, cluster Cluster, self Node, options Options) error {
-	if !Completed(cluster, options) {
+	if !completed(cluster, options) {
 		if err := in.createFirstNode(ctx, cluster, self, options); err != nil {
 			return err
 		}
@@ -106,7 +106,7 @@ func (in *Installer) createFirstNode(ctx context.Context, cluster Cluster, self 
 	if err := in.StartNode(ctx); err != nil {
 		return err
 	}
-	if err := MarkCompleted(cluster, options); err != nil {
+	if err := markCompleted(cluster, options); err != nil {
 		return WithExitCode(err)
 	}
 	return nil

@@ -64,11 +64,11 @@ func (in *Installer) prepareHost(ctx context.Context, needs Needs) error {
 	if needs.Major == 0 {
 		return nil
 	}
-	// This comes first, so that systemd does not restart the server that MakeRoom stops.
+	// This comes first, so that systemd does not restart the server that makeRoom stops.
 	if err := in.occupy(ctx, needs.DataDir, needs.Limits); err != nil {
 		return err
 	}
-	renamed, err := in.Place.MakeRoom(ctx, needs, in.sayLine)
+	renamed, err := in.Place.makeRoom(ctx, needs, in.sayLine)
 	if renamed != "" {
 		in.Sayf("stopped the unused server in %s, and renamed its directory to %s", needs.DataDir, renamed)
 	}
@@ -117,7 +117,7 @@ func (in *Installer) reportUpdate(bundle Bundle, done Joined) {
 // applyUpdate puts a bundle into effect on an existing node. It returns false if the node must be
 // started.
 func (in *Installer) applyUpdate(ctx context.Context, bundle Bundle, done Joined, timeout time.Duration) (finished bool, err error) {
-	switch moves, err := bundle.Moves(in.Place); {
+	switch moves, err := bundle.moves(in.Place); {
 	case err != nil:
 		return false, WithExitCode(err)
 	case moves:
@@ -138,7 +138,7 @@ func (in *Installer) moveNode(ctx context.Context, bundle Bundle) error {
 	} else {
 		in.Sayf("if pghad is running on this node, stop it; the new addresses take effect when it starts")
 	}
-	if err := bundle.Move(in.Place); err != nil {
+	if err := bundle.move(in.Place); err != nil {
 		return WithExitCode(err)
 	}
 	in.Sayf("updated the addresses of node %s in %s", bundle.Node, in.Place.File)
@@ -158,7 +158,7 @@ func (in *Installer) reloadNode(ctx context.Context, timeout time.Duration) (boo
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if err := in.Place.AwaitLoaded(ctx); err != nil {
+	if err := in.Place.awaitLoaded(ctx); err != nil {
 		return true, fmt.Errorf("the files are installed, but the node has not loaded them: %w; check the agent's log, or restart pghad", err)
 	}
 	in.Sayf("the node has reloaded its files")

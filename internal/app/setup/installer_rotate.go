@@ -54,7 +54,7 @@ func (in *Installer) rotate(ctx context.Context, round Round) error {
 	}
 	refreshMembers(ctx, in.Place, &issuer.Cluster)
 	records := in.addRecordedNodes(ctx, &issuer.Cluster)
-	issuer.LearnRevocations(records)
+	issuer.learnRevocations(records)
 	nodes := issuer.Cluster.Nodes
 	primary := cmp.Or(records.Leader.Holder, lastKnownPrimary(in.Place))
 	if at := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == primary }); at >= 0 {
@@ -68,7 +68,7 @@ func (in *Installer) rotate(ctx context.Context, round Round) error {
 	}
 	var awaitHealth func() error
 	// With expired certificates, the store cannot be read, and only the new ones can repair the cluster.
-	if in.SSH && !issuer.Expired(time.Now()) {
+	if in.SSH && !issuer.expired(time.Now()) {
 		awaitHealth = func() error { return in.AwaitNodes(ctx, nodes) }
 		// A bundle can restart a store member, which a cluster with another failure may not survive.
 		if err := awaitHealth(); err != nil {
@@ -103,7 +103,7 @@ func (in *Installer) issue(ctx context.Context, issuer *Issuer, round Round) (bu
 	switch round {
 	case RoundCertificates:
 		bundles, err = issuer.Bundles(ctx, issuer.Cluster.Nodes, now)
-		if issuer.ReplacingCA() {
+		if issuer.replacingCA() {
 			next = "Then run sudo pghad rotate ca --finish on this host."
 		}
 	case RoundPasswords:
@@ -114,10 +114,10 @@ func (in *Installer) issue(ctx context.Context, issuer *Issuer, round Round) (bu
 		}
 		next = "Install all bundles within ten minutes, because a node accepts the old API password only for that long."
 	case RoundCA:
-		bundles, err = issuer.NewCA(now)
+		bundles, err = issuer.newCA(now)
 		next = "Then copy ca.crt from any node to all clients, and run sudo pghad rotate certificates on this host."
 	case RoundFinishCA:
-		bundles, err = issuer.FinishCA(ctx, now)
+		bundles, err = issuer.finishCA(ctx, now)
 		next = "Then copy ca.crt to all clients again, and back up the directory with the new CA key."
 	}
 	return bundles, next, err
@@ -142,7 +142,7 @@ func (in *Installer) addRecordedNodes(ctx context.Context, cluster *Cluster) sto
 		return stored.Cluster{}
 	}
 	cluster.Learn(records)
-	cluster.DropRemoved(records)
+	cluster.dropRemoved(records)
 	for _, name := range AddMissingNodes(cluster, records) {
 		in.Sayf("%s gets no bundle, because pghad store repair has declared it lost; to replace it, run pghad bundle %[1]s", name)
 	}
@@ -166,7 +166,7 @@ func AddMissingNodes(cluster *Cluster, records stored.Cluster) (lost []string) {
 		}
 		if host, _, err := member.Address(); err == nil {
 			cluster.Nodes = append(cluster.Nodes, Node{Name: name, Address: host})
-		} else if node, err := cluster.Known(name); err == nil { // It is down and has no store member.
+		} else if node, err := cluster.known(name); err == nil { // It is down and has no store member.
 			cluster.Nodes = append(cluster.Nodes, node)
 		}
 	}

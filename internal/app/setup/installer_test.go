@@ -44,7 +44,7 @@ sudo() { test -f "$3" && test "$JOIN" = succeeds; }
 			for _, path := range paths {
 				require.FileExists(t, path)
 			}
-			require.ErrorIs(t, CheckBundlePaths(bundles, nodes), ErrExists)
+			require.ErrorIs(t, CheckBundlePaths(bundles, nodes), errExists)
 			continue
 		}
 		require.NoError(t, err, string(output))
@@ -109,7 +109,7 @@ func TestCheckFixedPort(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	t.Cleanup(func() { require.NoError(t, taken.Close()) })
-	require.ErrorContains(t, checkFixedPort(t.Context(), taken.Addr().String()), OneClusterPerHost)
+	require.ErrorContains(t, checkFixedPort(t.Context(), taken.Addr().String()), oneClusterPerHost)
 	require.NoError(t, checkFixedPort(t.Context(), "127.0.0.1:0"))
 	require.NoError(t, checkFixedPort(t.Context(), "127.0.0.1:-1"), "pghad check reports other problems")
 }

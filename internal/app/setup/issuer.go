@@ -117,27 +117,27 @@ func describe(cfg *config.Config) Cluster {
 		c.Nodes = append(c.Nodes, Node{cfg.Node, host})
 	}
 	c.Inherited.VerifyCA = cfg.Postgres.Replication.SSLMode == "verify-ca"
-	c.SetWitness(cfg.Node, cfg.Witness.Enabled)
-	c.SetZone(cfg.Node, cfg.Zone)
+	c.setWitness(cfg.Node, cfg.Witness.Enabled)
+	c.setZone(cfg.Node, cfg.Zone)
 	return c
 }
 
-// LearnRevocations makes new certificates succeed those that the records revoke or show in use.
-func (i *Issuer) LearnRevocations(records stored.Cluster) {
+// learnRevocations makes new certificates succeed those that the records revoke or show in use.
+func (i *Issuer) learnRevocations(records stored.Cluster) {
 	i.revoked = clusterstate.Revocations(records, i.revoked, time.Now())
 }
 
 // Node returns the name of the local node.
 func (i *Issuer) Node() string { return i.cfg.Node }
 
-// ReplacingCA reports whether the local node still trusts a CA that is being replaced.
-func (i *Issuer) ReplacingCA() bool {
+// replacingCA reports whether the local node still trusts a CA that is being replaced.
+func (i *Issuer) replacingCA() bool {
 	_, replaced := splitAuthorities(i.shared.Files[caFile])
 	return replaced != ""
 }
 
-// Expired reports whether the local node's certificate has expired.
-func (i *Issuer) Expired(now time.Time) bool {
+// expired reports whether the local node's certificate has expired.
+func (i *Issuer) expired(now time.Time) bool {
 	own, err := readCertificate(i.shared.Files[certFile])
 	return err == nil && now.After(own.NotAfter)
 }
@@ -153,7 +153,7 @@ func (i *Issuer) Save() error {
 
 // errOnWitness keeps a witness from becoming the CA host. Its bundles would create database servers
 // without the cluster's parameters, pg_hba.conf entries and archive command.
-var errOnWitness = fmt.Errorf("a witness cannot issue certificates, because it lacks the settings that other nodes need; run this command on a database server; %w", ErrNotReady)
+var errOnWitness = fmt.Errorf("a witness cannot issue certificates, because it lacks the settings that other nodes need; run this command on a database server; %w", errNotReady)
 
 // signer returns the CA that issues certificates.
 func (i *Issuer) signer() (authority, error) {
@@ -179,7 +179,7 @@ func (i *Issuer) Bundles(ctx context.Context, nodes []Node, now time.Time) ([]Bu
 	if err != nil {
 		return nil, err
 	}
-	if i.ReplacingCA() {
+	if i.replacingCA() {
 		if err := i.checkNodes(ctx, func(s server) bool { return s.trusts(signer.Cert) },
 			"the new CA is not trusted yet by %s; install the bundles from pghad rotate ca with pghad join"); err != nil {
 			return nil, err

@@ -152,11 +152,11 @@ func (b Bundle) checkSameNode(place Place, cfg *config.Config) error {
 	hint := "nothing was changed; " + place.startOver()
 	if cfg.Cluster != b.Cluster.Name || cfg.Node != b.Node {
 		return fmt.Errorf("%s %w for node %s of cluster %s, but the bundle is for node %s of cluster %s; %s",
-			place.File, ErrExists, cfg.Node, cfg.Cluster, b.Node, b.Cluster.Name, hint)
+			place.File, errExists, cfg.Node, cfg.Cluster, b.Node, b.Cluster.Name, hint)
 	}
 	if b.Format != formatUpdate && cfg.Witness.Enabled != b.Cluster.IsWitness(b.Node) {
 		kind := map[bool]string{false: "a database server", true: "a witness"}
-		return fmt.Errorf("%s %w for %s, but the bundle is for %s; %s", place.File, ErrExists, kind[cfg.Witness.Enabled], kind[!cfg.Witness.Enabled], hint)
+		return fmt.Errorf("%s %w for %s, but the bundle is for %s; %s", place.File, errExists, kind[cfg.Witness.Enabled], kind[!cfg.Witness.Enabled], hint)
 	}
 	trusted, err := readFile(place.path(caFile))
 	if err != nil {
@@ -168,7 +168,7 @@ func (b Bundle) checkSameNode(place Place, cfg *config.Config) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%s %w with a different CA: the bundle comes from another cluster named %s, or from before the CA was replaced; %s", place.File, ErrExists, cfg.Cluster, hint)
+	return fmt.Errorf("%s %w with a different CA: the bundle comes from another cluster named %s, or from before the CA was replaced; %s", place.File, errExists, cfg.Cluster, hint)
 }
 
 // essential reports whether a node that lacks the setting should always receive it. Other settings

@@ -64,8 +64,8 @@ func (c *Cluster) Refresh(members []Node) {
 	c.enroll(members[0])
 }
 
-// Known returns the current or former node with the given name.
-func (c *Cluster) Known(name string) (Node, error) {
+// known returns the current or former node with the given name.
+func (c *Cluster) known(name string) (Node, error) {
 	node, err := c.Find(name)
 	if i := slices.IndexFunc(c.Former, func(n Node) bool { return n.Name == name }); err != nil && i >= 0 {
 		return c.Former[i], nil
@@ -73,10 +73,10 @@ func (c *Cluster) Known(name string) (Node, error) {
 	return node, err
 }
 
-// Moves reports whether Move must be called for a node that has installed the bundle. That is the
+// moves reports whether move must be called for a node that has installed the bundle. That is the
 // case if the node has a new address or is to run a member of the embedded etcd, and also if its
 // member has no data and an outdated list of the other members.
-func (b Bundle) Moves(place Place) (bool, error) {
+func (b Bundle) moves(place Place) (bool, error) {
 	cfg, err := config.Load(config.Options{File: place.File, Client: true})
 	if err != nil {
 		return false, err
@@ -110,9 +110,9 @@ func (b Bundle) templateData(place Place) (templateData, error) {
 	return templateData{Cluster: &b.Cluster, Node: node, place: place}, err
 }
 
-// Move writes the addresses in the bundle to the node's configuration file. Other keys and comments
+// move writes the addresses in the bundle to the node's configuration file. Other keys and comments
 // are preserved. The agent must be restarted afterward.
-func (b Bundle) Move(place Place) error {
+func (b Bundle) move(place Place) error {
 	wanted, err := b.templateData(place)
 	if err != nil {
 		return err

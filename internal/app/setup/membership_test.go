@@ -19,7 +19,7 @@ func TestRefresh(t *testing.T) {
 	require.Equal(t, []Node{{"n1", "127.0.0.1"}, {"n2", "127.0.0.9"}, {"n5", "127.0.0.5"}, {"n4", "localhost"}}, cluster.Nodes)
 	require.Equal(t, []string{"https://127.0.0.1:2379", "https://127.0.0.9:2379", "https://127.0.0.5:2379"}, cluster.Store.Endpoints)
 
-	removed, err := cluster.Known("n3")
+	removed, err := cluster.known("n3")
 	require.NoError(t, err)
 	require.NoError(t, cluster.Add(removed))
 	require.Equal(t, []string{"n1", "n2", "n5", "n3"}, cluster.Store.Members)
@@ -45,10 +45,10 @@ func TestMove(t *testing.T) {
 		bundle := bundleFor(t, here, Node{"n4", address})
 		_, err = Join(bundle, there)
 		require.NoError(t, err)
-		moves, err := bundle.Moves(there)
+		moves, err := bundle.moves(there)
 		require.NoError(t, err)
 		require.True(t, moves)
-		require.NoError(t, bundle.Move(there))
+		require.NoError(t, bundle.move(there))
 
 		cfg, err := config.Load(config.Options{File: there.File})
 		require.NoError(t, err)
@@ -57,7 +57,7 @@ func TestMove(t *testing.T) {
 		require.Equal(t, []string{address, "127.0.0.8"}, cfg.Postgres.Listen)
 		require.False(t, cfg.Tags.MayWin())
 		for _, again := range []Bundle{bundle, first} {
-			moves, err = again.Moves(there)
+			moves, err = again.moves(there)
 			require.NoError(t, err)
 			require.False(t, moves)
 		}

@@ -265,7 +265,7 @@ func checkSpace(n Needs, found *problems) {
 	}
 }
 
-// checkEmpty verifies that a directory holds no data, apart from what MakeRoom renames.
+// checkEmpty verifies that a directory holds no data, apart from what makeRoom renames.
 func checkEmpty(n Needs, dir string, found *problems) {
 	entries, err := os.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

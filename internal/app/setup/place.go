@@ -127,16 +127,16 @@ type fileSpec struct {
 	modified time.Time // the zero value means the current time
 }
 
-// ErrExists is wrapped by errors about a file that already exists. Nothing has been changed in that
+// errExists is wrapped by errors about a file that already exists. Nothing has been changed in that
 // case.
-var ErrExists = errors.New("already exists")
+var errExists = errors.New("already exists")
 
 // create writes new files and creates their directories. After an error, it leaves none of them
 // behind. The returned function removes them.
 func (p Place) create(files []fileSpec) (undo func(), err error) {
 	for _, file := range slices.Backward(files) { // Check the configuration file first; its name is the most helpful.
 		if _, err := osuser.Access(file.path, os.Lstat); err == nil {
-			return nil, fmt.Errorf("%s %w; nothing was changed", file.path, ErrExists)
+			return nil, fmt.Errorf("%s %w; nothing was changed", file.path, errExists)
 		}
 	}
 	var made []string
@@ -201,7 +201,7 @@ func (p Place) write(file fileSpec) error {
 // who ran sudo.
 func WritePrivate(path string, content []byte, env []string) error {
 	if _, err := osuser.Access(path, os.Lstat); err == nil {
-		return fmt.Errorf("%s %w; delete it if it is no longer needed (nothing was changed)", path, ErrExists)
+		return fmt.Errorf("%s %w; delete it if it is no longer needed (nothing was changed)", path, errExists)
 	}
 	owner := map[string]int{}
 	for _, variable := range env {

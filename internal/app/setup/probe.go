@@ -93,10 +93,10 @@ func (p Place) probe(ctx context.Context, at endpoint) (found server, err error)
 	return found, nil
 }
 
-// AwaitLoaded waits until the servers of the running local node use the certificates in the node's
-// files. An embedded etcd member restarts to load a CA, so AwaitLoaded also gives it time to rejoin
+// awaitLoaded waits until the servers of the running local node use the certificates in the node's
+// files. An embedded etcd member restarts to load a CA, so awaitLoaded also gives it time to rejoin
 // before the caller continues with the next node.
-func (p Place) AwaitLoaded(ctx context.Context) error {
+func (p Place) awaitLoaded(ctx context.Context) error {
 	cfg, err := config.Load(config.Options{File: p.File, Client: true})
 	if err != nil {
 		return err

@@ -19,13 +19,13 @@ func (o Options) digest(cluster Cluster) string {
 	return fmt.Sprintf("%x\n", sha256.Sum256(append(text, o.Locale...)))
 }
 
-// MarkCompleted records that the node was created and started with these arguments of New.
-func MarkCompleted(cluster Cluster, opts Options) error {
+// markCompleted records that the node was created and started with these arguments of New.
+func markCompleted(cluster Cluster, opts Options) error {
 	return opts.Place.replace(opts.Place.authorityFile(completedInit, opts.digest(cluster)))
 }
 
-// Completed reports whether MarkCompleted was called with the same arguments for the existing node.
-func Completed(cluster Cluster, opts Options) bool {
+// completed reports whether markCompleted was called with the same arguments for the existing node.
+func completed(cluster Cluster, opts Options) bool {
 	_, missing := osuser.Access(opts.Place.File, os.Stat)
 	recorded, _, err := opts.Place.read(completedInit)
 	return missing == nil && err == nil && recorded == opts.digest(cluster)

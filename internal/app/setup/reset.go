@@ -20,8 +20,8 @@ import (
 	"github.com/pghad/pghad/internal/postgres/process"
 )
 
-// ErrRunning is wrapped by the error of Reset for a node that has not been stopped.
-var ErrRunning = errors.New("is still running")
+// errRunning is wrapped by the error of Reset for a node that has not been stopped.
+var errRunning = errors.New("is still running")
 
 // Reset stops the node, and renames its files and directories.
 func (in *Installer) Reset(ctx context.Context) error {
@@ -33,7 +33,7 @@ func (in *Installer) Reset(ctx context.Context) error {
 		return cfg.Problem("postgres.data_dir", "is not set; specify the configuration file of a node")
 	}
 	paths := strings.Join(in.Place.Paths(cfg), ", ")
-	if MayRunPrimary(cfg) {
+	if mayRunPrimary(cfg) {
 		in.Sayf("warning: this node may be the primary, and its database will be out of service; to keep it as a plain server, run pghad leave instead")
 	}
 	if err := in.Confirm(ctx, fmt.Sprintf("Stop node %s of cluster %s and rename %s?", cfg.Node, cfg.Cluster, paths)); err != nil {
@@ -54,7 +54,7 @@ func (in *Installer) Reset(ctx context.Context) error {
 	}
 	// No service may start the data directory until it has been renamed.
 	if managed {
-		if err := in.Place.Vacate(ctx, cfg.Postgres.DataDir); err != nil {
+		if err := in.Place.vacate(ctx, cfg.Postgres.DataDir); err != nil {
 			in.Sayf("warning: could not remove pghad's changes to other units: %s", err)
 		}
 	}
@@ -95,14 +95,14 @@ func (p Place) startOver() string {
 		return "rename it"
 	}
 	cfg, err := config.Load(config.Options{File: p.File, Client: true})
-	if err == nil && !MayRunPrimary(cfg) {
+	if err == nil && !mayRunPrimary(cfg) {
 		return "to discard this node and start over, run pghad reset"
 	}
 	return `this host may run the primary of a cluster; if you no longer need that cluster, see "Starting over" in /usr/share/doc/pghad/docs/credentials.md`
 }
 
-// MayRunPrimary reports whether pghad reset might stop a primary.
-func MayRunPrimary(cfg *config.Config) bool {
+// mayRunPrimary reports whether pghad reset might stop a primary.
+func mayRunPrimary(cfg *config.Config) bool {
 	if cfg.Postgres.DataDir == "" || Held(cfg) {
 		return false
 	}
@@ -136,7 +136,7 @@ func (p Place) Reset(cfg *config.Config, now time.Time) (suffix string, err erro
 	serverLock := filepath.Join(cmp.Or(cfg.Postgres.DataDir, cfg.Witness.Dir), datadir.LockFile)
 	for _, file := range []string{agentLock, serverLock} {
 		if pid := runningProcess(file); pid != 0 && !Held(cfg) {
-			return "", fmt.Errorf("process %d from %s %w; stop pghad and PostgreSQL first", pid, file, ErrRunning)
+			return "", fmt.Errorf("process %d from %s %w; stop pghad and PostgreSQL first", pid, file, errRunning)
 		}
 	}
 	suffix = ".reset-" + now.UTC().Format("20060102T150405.000")

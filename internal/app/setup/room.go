@@ -18,10 +18,10 @@ import (
 	"github.com/pghad/pghad/internal/postgres/process"
 )
 
-// MakeRoom prepares the directories for a replica of a converted server, after CheckNeeds and Occupy. The
-// replica uses the same paths, because the configuration of backup tools names them. MakeRoom returns the
+// makeRoom prepares the directories for a replica of a converted server, after CheckNeeds and occupy. The
+// replica uses the same paths, because the configuration of backup tools names them. makeRoom returns the
 // new name of the package's unused data directory, if that was in the way.
-func (p Place) MakeRoom(ctx context.Context, n Needs, report func(line string)) (renamed string, _ error) {
+func (p Place) makeRoom(ctx context.Context, n Needs, report func(line string)) (renamed string, _ error) {
 	if err := StopServer(ctx, n.DataDir, report); err != nil {
 		return "", err
 	}
@@ -52,7 +52,7 @@ func UnusedSuffix(suffix string, paths ...string) string {
 // renameStoppedData renames a data directory, unless a server may be running in it.
 func (p Place) renameStoppedData(ctx context.Context, from, to string) error {
 	if pid, err := process.Running(from); err != nil || pid != 0 {
-		return fmt.Errorf("the server in %s %w; stop it", from, ErrRunning)
+		return fmt.Errorf("the server in %s %w; stop it", from, errRunning)
 	}
 	err := Rename(from, to)
 	if errors.Is(err, unix.EBUSY) || errors.Is(err, unix.EXDEV) { // a mount point, or a layer of an image

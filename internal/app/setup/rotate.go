@@ -15,19 +15,19 @@ import (
 // A CA is replaced in three rounds of bundles, so that any two nodes trust each other at all times
 // and the old key is never needed:
 //
-//  1. NewCA adds the new CA to the trusted ones.
+//  1. newCA adds the new CA to the trusted ones.
 //  2. Bundles issues certificates from the new CA.
-//  3. FinishCA removes the old CA from the trusted ones.
+//  3. finishCA removes the old CA from the trusted ones.
 
-// ErrNotReady is wrapped by errors about a step of a CA replacement that cannot be taken yet.
-var ErrNotReady = errors.New("nothing was changed")
+// errNotReady is wrapped by errors about a step of a CA replacement that cannot be taken yet.
+var errNotReady = errors.New("nothing was changed")
 
 // NewPasswords returns a bundle for every node with new replication and API passwords. A witness
 // gets the replication password only if it is known to need it. NewPasswords also returns the
 // witnesses for which it could not find that out.
 func (i *Issuer) NewPasswords(ctx context.Context, now time.Time) (bundles []Bundle, unknown []string, _ error) {
 	if i.cfg.Witness.Enabled && i.shared.Files[replicationPassword] == "" {
-		return nil, nil, fmt.Errorf("a witness must not learn the replication password; run this command on a database server; %w", ErrNotReady)
+		return nil, nil, fmt.Errorf("a witness must not learn the replication password; run this command on a database server; %w", errNotReady)
 	}
 	bundles = i.updates(map[string]string{replicationPassword: password(), apiPassword: password()}, now)
 	for at, node := range i.Cluster.Nodes {
@@ -64,19 +64,19 @@ func (i *Issuer) updates(files map[string]string, now time.Time) []Bundle {
 	return bundles
 }
 
-// NewCA creates a CA and stores its key on this host. It returns a bundle for every node that adds
-// the CA to the trusted ones. If this host has already started a replacement, NewCA returns the
+// newCA creates a CA and stores its key on this host. It returns a bundle for every node that adds
+// the CA to the trusted ones. If this host has already started a replacement, newCA returns the
 // bundles for that CA again.
-func (i *Issuer) NewCA(now time.Time) ([]Bundle, error) {
+func (i *Issuer) newCA(now time.Time) ([]Bundle, error) {
 	if i.cfg.Witness.Enabled {
 		return nil, errOnWitness
 	}
 	trusted := i.shared.Files[caFile]
-	if _, err := i.signer(); err == nil && i.ReplacingCA() {
+	if _, err := i.signer(); err == nil && i.replacingCA() {
 		return i.updates(map[string]string{caFile: trusted}, now), nil
 	}
 	if i.Cluster.Store.Type == config.StoreEtcd && i.cfg.DCS.TLS.CAFile == i.place.path(caFile) {
-		return nil, fmt.Errorf("this node runs no embedded etcd member, so it cannot describe the store in bundles; run the command on a member; %w", ErrNotReady)
+		return nil, fmt.Errorf("this node runs no embedded etcd member, so it cannot describe the store in bundles; run the command on a member; %w", errNotReady)
 	}
 	current, err := readCertificate(trusted)
 	if err != nil {
@@ -100,17 +100,17 @@ func (i *Issuer) NewCA(now time.Time) ([]Bundle, error) {
 	return i.updates(map[string]string{caFile: cert + trusted}, now), nil
 }
 
-// FinishCA returns a bundle for every node that removes the replaced CAs from the trusted ones, and
+// finishCA returns a bundle for every node that removes the replaced CAs from the trusted ones, and
 // deletes their keys from this host. It first verifies that all running nodes have certificates
 // from the new CA. The bundles are complete, so that a node that was down needs no other bundle.
-func (i *Issuer) FinishCA(ctx context.Context, now time.Time) ([]Bundle, error) {
+func (i *Issuer) finishCA(ctx context.Context, now time.Time) ([]Bundle, error) {
 	signer, err := i.signer()
 	if err != nil {
 		return nil, err
 	}
 	remaining, replaced := splitAuthorities(i.shared.Files[caFile])
 	if replaced == "" {
-		return nil, fmt.Errorf("this node trusts only one CA; start a replacement with pghad rotate ca, and install the bundles with pghad join; %w", ErrNotReady)
+		return nil, fmt.Errorf("this node trusts only one CA; start a replacement with pghad rotate ca, and install the bundles with pghad join; %w", errNotReady)
 	}
 	own, err := readCertificate(i.shared.Files[certFile])
 	if err != nil {
@@ -118,7 +118,7 @@ func (i *Issuer) FinishCA(ctx context.Context, now time.Time) ([]Bundle, error) 
 	}
 	const pending = "a certificate from the old CA is still used by %s; run pghad rotate certificates, and install the bundles with pghad join"
 	if own.CheckSignatureFrom(signer.Cert) != nil {
-		return nil, fmt.Errorf(pending+"; %w", i.cfg.Node, ErrNotReady)
+		return nil, fmt.Errorf(pending+"; %w", i.cfg.Node, errNotReady)
 	}
 	independentOfOldCA := func(s server) bool {
 		return s.ownCertificate() || s.cert.CheckSignatureFrom(signer.Cert) == nil
@@ -159,7 +159,7 @@ func (i *Issuer) checkNodes(ctx context.Context, ok func(server) bool, format st
 		}
 	}
 	if len(behind) > 0 {
-		return fmt.Errorf(format+"; %w", strings.Join(behind, ", "), ErrNotReady)
+		return fmt.Errorf(format+"; %w", strings.Join(behind, ", "), errNotReady)
 	}
 	return ctx.Err()
 }

@@ -158,8 +158,8 @@ func reservedName(name string) bool {
 // password returns a random password that never needs quoting.
 func password() string { return rand.Text() }
 
-// OneClusterPerHost is the hint for an operator who may be trying to add a second cluster.
-const OneClusterPerHost = "pghad init and pghad join set up one cluster per host, on fixed ports, so for a second cluster use other hosts, " +
+// oneClusterPerHost is the hint for an operator who may be trying to add a second cluster.
+const oneClusterPerHost = "pghad init and pghad join set up one cluster per host, on fixed ports, so for a second cluster use other hosts, " +
 	`or see "Several clusters on one host" in /usr/share/doc/pghad/docs/configuration.md`
 
 // checkUnused returns an error if the host has a node's configuration, or data from another
@@ -167,7 +167,7 @@ const OneClusterPerHost = "pghad init and pghad join set up one cluster per host
 // Data that is newer than since is accepted, unless since is zero.
 func (p Place) checkUnused(cluster string, since time.Time) error {
 	if _, err := os.Lstat(p.File); err == nil {
-		return fmt.Errorf("%s %w; nothing was changed; %s; %s", p.File, ErrExists, p.startOver(), OneClusterPerHost)
+		return fmt.Errorf("%s %w; nothing was changed; %s; %s", p.File, errExists, p.startOver(), oneClusterPerHost)
 	}
 	dir := p.dataDir(cluster)
 	traces := []string{
@@ -179,7 +179,7 @@ func (p Place) checkUnused(cluster string, since time.Time) error {
 	for _, path := range traces {
 		if info, err := os.Stat(path); err == nil && (since.IsZero() || info.ModTime().Before(since)) {
 			return fmt.Errorf("%s %w and contains data from before this cluster was created; nothing was changed; "+
-				"rename %s, %[3]s.etcd and %[3]s.pghad, or choose another directory with --data-dir", filepath.Dir(path), ErrExists, dir)
+				"rename %s, %[3]s.etcd and %[3]s.pghad, or choose another directory with --data-dir", filepath.Dir(path), errExists, dir)
 		}
 	}
 	return nil

@@ -149,11 +149,11 @@ func TestNothingIsOverwritten(t *testing.T) {
 	require.Equal(t, fs.FileMode(0o600), before["pghad/node.key"].mode)
 	require.Equal(t, fs.FileMode(0o600), before["pghad/authority/ca.key"].mode)
 	_, _, err = New(clusterOf(t, three, "embedded"), Options{Place: here, Now: time.Now()})
-	require.ErrorIs(t, err, ErrExists)
+	require.ErrorIs(t, err, errExists)
 	require.ErrorContains(t, err, here.File)
 	require.NoError(t, os.Remove(here.File))
 	_, _, err = New(clusterOf(t, three, "embedded"), Options{Place: here, Now: time.Now()})
-	require.ErrorIs(t, err, ErrExists)
+	require.ErrorIs(t, err, errExists)
 	delete(before, "pghad.yaml")
 	require.Equal(t, before, contents(t, here))
 	undo()
@@ -161,7 +161,7 @@ func TestNothingIsOverwritten(t *testing.T) {
 
 	require.NoError(t, os.MkdirAll(filepath.Join(here.Dir(), "node.key"), 0o755)) // a conflicting path
 	_, _, err = New(clusterOf(t, three, "embedded"), Options{Place: here, Now: time.Now()})
-	require.ErrorIs(t, err, ErrExists)
+	require.ErrorIs(t, err, errExists)
 	require.Empty(t, contents(t, here))
 }
 

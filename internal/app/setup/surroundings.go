@@ -13,9 +13,9 @@ import (
 
 // This file adapts the things around a node: other services, and log rotation.
 
-// Occupy prepares the host of a new database server, and returns the services that it has turned
+// occupy prepares the host of a new database server, and returns the services that it has turned
 // into stand-ins. It does nothing unless systemd manages the node.
-func (p Place) Occupy(ctx context.Context, dataDir string, limits Limits) ([]Service, error) {
+func (p Place) occupy(ctx context.Context, dataDir string, limits Limits) ([]Service, error) {
 	if !p.Managed(ctx) {
 		return nil, nil
 	}
@@ -37,8 +37,8 @@ func (p Place) Occupy(ctx context.Context, dataDir string, limits Limits) ([]Ser
 	return services, p.RotateLog(DefaultLog(dataDir))
 }
 
-// Vacate undoes Occupy, after the node's data has been renamed.
-func (p Place) Vacate(ctx context.Context, dataDir string) error {
+// vacate undoes occupy, after the node's data has been renamed.
+func (p Place) vacate(ctx context.Context, dataDir string) error {
 	if err := p.releaseStandIns(ctx); err != nil {
 		return err
 	}

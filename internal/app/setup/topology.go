@@ -17,16 +17,16 @@ import (
 // IsWitness reports whether a current or former node is a witness.
 func (c *Cluster) IsWitness(node string) bool { return slices.Contains(c.Witnesses, node) }
 
-// SetWitness records whether a node is a witness.
-func (c *Cluster) SetWitness(node string, witness bool) {
+// setWitness records whether a node is a witness.
+func (c *Cluster) setWitness(node string, witness bool) {
 	c.Witnesses = slices.DeleteFunc(c.Witnesses, func(name string) bool { return name == node })
 	if witness {
 		c.Witnesses = append(c.Witnesses, node)
 	}
 }
 
-// SetZone records the zone of a node. An empty zone removes it.
-func (c *Cluster) SetZone(node, zone string) {
+// setZone records the zone of a node. An empty zone removes it.
+func (c *Cluster) setZone(node, zone string) {
 	if c.Zones == nil {
 		c.Zones = map[string]string{}
 	}
@@ -48,7 +48,7 @@ func (c *Cluster) AddWitnesses(witnesses []string) error {
 			return fmt.Errorf("invalid --witness: %w", err)
 		}
 		c.Nodes = nodes
-		c.SetWitness(nodes[len(nodes)-1].Name, true)
+		c.setWitness(nodes[len(nodes)-1].Name, true)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (c *Cluster) AssignZones(items []string) error {
 		if c.Zones[node] != "" {
 			return fmt.Errorf("invalid --zones: node %s is listed twice", node)
 		}
-		c.SetZone(node, zone)
+		c.setZone(node, zone)
 	}
 	if missing := c.Layout().In(""); len(items) > 0 && len(missing) > 0 {
 		return fmt.Errorf("invalid --zones: no zone is given for %s; specify a zone for every node", strings.Join(missing, ", "))
@@ -83,10 +83,10 @@ func (c *Cluster) Learn(now stored.Cluster) {
 		// The records may have lost these details of a node that is down.
 		_, running := now.Member(node.Name)
 		if running || node.Witness {
-			c.SetWitness(node.Name, node.Witness)
+			c.setWitness(node.Name, node.Witness)
 		}
 		if running || node.Zone != "" {
-			c.SetZone(node.Name, node.Zone)
+			c.setZone(node.Name, node.Zone)
 		}
 	}
 }
@@ -99,15 +99,15 @@ func (c *Cluster) Layout() (layout zones.Layout) {
 	return layout
 }
 
-// ZoneProblem explains why a cluster of the given nodes would not survive the loss of every zone,
+// zoneProblem explains why a cluster of the given nodes would not survive the loss of every zone,
 // and how to fix that. It returns "" if it would, or if no node has a zone.
-func (c *Cluster) ZoneProblem(layout zones.Layout) string {
+func (c *Cluster) zoneProblem(layout zones.Layout) string {
 	if problem := layout.Problem(); problem != "" || c.Store.Type != config.StoreEmbedded {
 		return problem
 	}
 	var named []string
 	voters := slices.DeleteFunc(slices.Clone(layout), func(n zones.Node) bool {
-		node, err := c.Known(n.Name)
+		node, err := c.known(n.Name)
 		if err != nil || net.ParseIP(node.Address) != nil {
 			return false
 		}

@@ -68,18 +68,18 @@ func TestWitnessLifeCycle(t *testing.T) {
 
 	// Only a bundle from --zone changes the zone, and only until the node has a newer bundle.
 	older, moved := bundleFor(t, here, Node{Name: "w"}), bundleFor(t, here, Node{Name: "w"})
-	moved.Cluster.SetZone("w", "third")
+	moved.Cluster.setZone("w", "third")
 	require.Equal(t, []string{"zone"}, join(t, moved, there).Different)
 	older.SetsZone, moved.SetsZone = true, true
 	join(t, moved, there)
 	join(t, older, there)
 	require.Equal(t, "third", load(t, there).Zone)
 
-	moved.Cluster.SetWitness("w", false)
+	moved.Cluster.setWitness("w", false)
 	_, err = Join(moved, there)
-	require.ErrorIs(t, err, ErrExists)
-	_, err = issuerOf(t, there).NewCA(time.Now())
-	require.ErrorIs(t, err, ErrNotReady)
+	require.ErrorIs(t, err, errExists)
+	_, err = issuerOf(t, there).newCA(time.Now())
+	require.ErrorIs(t, err, errNotReady)
 
 	require.NoError(t, os.MkdirAll(cfg.Witness.Dir, 0o700))
 	suffix, err := there.Reset(cfg, time.Now())
@@ -98,13 +98,13 @@ func TestEveryZoneGetsAMember(t *testing.T) {
 	require.NoError(t, err)
 	require.NoError(t, cluster.complete(cluster.Nodes[0]))
 	require.ElementsMatch(t, []string{"n0", "n1", "n2", "n4", "n5", "n6", "w"}, cluster.Store.Members)
-	require.Empty(t, cluster.ZoneProblem(cluster.Layout()))
+	require.Empty(t, cluster.zoneProblem(cluster.Layout()))
 
-	cluster.SetZone("x", "fourth")
+	cluster.setZone("x", "fourth")
 	require.NoError(t, cluster.Add(Node{"x", "127.78.0.10"}))
 	require.Contains(t, cluster.Store.Members, "x")
 
 	cluster, err = topologyOf(t, "a=10.0.0.1,b=10.0.0.2,c=10.0.0.3", "w=witness.example.com", "a=east b=east c=west w=third")
 	require.NoError(t, err)
-	require.Contains(t, cluster.ZoneProblem(cluster.Layout()), "w in zone third")
+	require.Contains(t, cluster.zoneProblem(cluster.Layout()), "w in zone third")
 }
