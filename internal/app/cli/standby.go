@@ -113,10 +113,13 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 		if len(hosts) == 0 {
 			return nil
 		}
-		edit := editConfigFlags{clientFlags: flags.clientFlags, yes: true}
-		edit.Set = []string{"standby_cluster.hosts=" + strings.Join(hosts, ",")}
-		edit.Wait = true
-		edit.Timeout = timeout
+		edit := editConfigFlags{
+			clientFlags: flags.clientFlags,
+			Set:         []string{"standby_cluster.hosts=" + strings.Join(hosts, ",")},
+			Wait:        true,
+			Timeout:     timeout,
+			yes:         true,
+		}
 		quiet := *a
 		quiet.Out = a.Err // keep standard output for this command's result
 		return quiet.runEditConfig(ctx, edit)

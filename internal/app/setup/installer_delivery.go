@@ -105,12 +105,12 @@ func (in *Installer) RemainingJoins(cluster Cluster, self Node, options ...strin
 // joinCommand returns the command that installs a bundle, with the given options of pghad
 // join. It deletes every copy of the bundle, unless it fails and must be repeated.
 func joinCommand(node Node, path, self string, options []string) string {
-	quoted := ""
+	var quoted strings.Builder
 	for _, option := range options {
-		quoted += " " + shellword.Quote(option)
+		quoted.WriteString(" " + shellword.Quote(option))
 	}
 	install := func(path string) string {
-		return "sudo pghad join " + shellword.Quote(path) + quoted + " && rm " + shellword.Quote(path)
+		return "sudo pghad join " + shellword.Quote(path) + quoted.String() + " && rm " + shellword.Quote(path)
 	}
 	if node.Name == self {
 		return install(path)
