@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/input/yamldoc"
 	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
@@ -121,7 +122,7 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 		flags.output = "table"
 	}
 	if !slices.Contains([]string{"table", "json", "yaml"}, flags.output) {
-		return nil, &usageError{fmt.Errorf("invalid --output %q: expected table, json or yaml", flags.output)}
+		return nil, task.Usage(fmt.Errorf("invalid --output %q: expected table, json or yaml", flags.output))
 	}
 	a.yaml = flags.output == "yaml"
 	options := a.clientOptions(flags)
@@ -253,14 +254,14 @@ func (c *client) operator(ctx context.Context) (*admin.Operator, error) {
 // words converts an Operator error for display, so that all commands report an unreachable store
 // in the same way.
 func (c *client) words(ctx context.Context, err error) error {
-	if _, hasCode := errors.AsType[*outcomeError](err); hasCode {
+	if _, hasCode := errors.AsType[*task.Error](err); hasCode {
 		return err
 	}
 	switch {
 	case err == nil, errors.Is(err, admin.ErrRefused), errors.Is(err, dcs.ErrAmbiguous):
 		return err
 	case ctx.Err() != nil:
-		return &outcomeError{code: ExitRefused, err: fmt.Errorf("%w; nothing was changed", stopReason(ctx))}
+		return task.Refused(fmt.Errorf("%w; nothing was changed", task.StopReason(ctx)))
 	case errors.Is(err, dcs.ErrUnavailable), errors.Is(err, context.DeadlineExceeded):
 		return c.storeError(ctx, err)
 	}

@@ -22,7 +22,7 @@ func TestInterruptedWait(t *testing.T) {
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	stands := &outcomeError{code: task.ExitFailed, err: errors.New("interrupted; the request stands")}
+	stands := task.Exit(task.ExitFailed, errors.New("interrupted; the request stands"))
 	require.Equal(t, stands, (&client{}).words(ctx, stands))
 	require.ErrorContains(t, (&client{}).words(ctx, context.Canceled), "nothing was changed")
 }

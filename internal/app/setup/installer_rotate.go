@@ -143,15 +143,15 @@ func (in *Installer) addRecordedNodes(ctx context.Context, cluster *Cluster) sto
 	}
 	cluster.Learn(records)
 	cluster.dropRemoved(records)
-	for _, name := range AddMissingNodes(cluster, records) {
+	for _, name := range addMissingNodes(cluster, records) {
 		in.Sayf("%s gets no bundle, because pghad store repair has declared it lost; to replace it, run pghad bundle %[1]s", name)
 	}
 	return records
 }
 
-// AddMissingNodes adds the recorded nodes to the description, except for the lost ones that it
+// addMissingNodes adds the recorded nodes to the description, except for the lost ones that it
 // returns.
-func AddMissingNodes(cluster *Cluster, records stored.Cluster) (lost []string) {
+func addMissingNodes(cluster *Cluster, records stored.Cluster) (lost []string) {
 	for _, name := range clusterstate.Nodes(records) {
 		if _, err := cluster.Find(name); err == nil {
 			continue

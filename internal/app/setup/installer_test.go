@@ -161,7 +161,7 @@ func TestLostNodesGetNoBundle(t *testing.T) {
 	now.Quorum.Value.Version = 1
 	now.Quorum.Value.Members = []quorum.Member{{Node: "lost"}, {Node: "down"}}
 	now.Repairs = []stored.Repair{{Node: "a", Lost: []string{"lost"}}}
-	require.Equal(t, []string{"lost"}, AddMissingNodes(&cluster, now))
+	require.Equal(t, []string{"lost"}, addMissingNodes(&cluster, now))
 	require.Equal(t, []Node{{Name: "a"}, {Name: "down"}}, cluster.Nodes)
 }
 

@@ -106,7 +106,8 @@ func (b Bundle) update(place Place) (done Joined, err error) {
 	if err := b.updateSettings(place, cfg, &done); err != nil {
 		return done, err
 	}
-	return done, place.removeServerSecrets(&done)
+	err := place.removeServerSecrets(&done)
+	return done, err
 }
 
 // updateRoots rebuilds serverRootsFile, if the node has one.

@@ -20,7 +20,8 @@ func topologyOf(t *testing.T, nodes, witness, zones string) (Cluster, error) {
 	if err := cluster.AddWitnesses(strings.Fields(witness)); err != nil {
 		return cluster, err
 	}
-	return cluster, cluster.AssignZones(strings.Fields(zones))
+	err := cluster.AssignZones(strings.Fields(zones))
+	return cluster, err
 }
 
 func TestInvalidTopologies(t *testing.T) {
