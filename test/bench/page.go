@@ -38,7 +38,7 @@ func page(r *results) string {
 	return strings.TrimSuffix(text.String(), "\n")
 }
 
-// driverTable is a copy of .cache/drivers/drivers.txt, which "make prove PART=drivers" writes.
+// driverTable is a copy of .cache/drivers/drivers.txt, which "make prove PART=drivers LONG=1" writes.
 //
 //go:embed drivers.txt
 var driverTable string
@@ -51,7 +51,7 @@ var procedures string
 func writeDrivers(text *report) {
 	text.heading("## Drivers")
 	text.WriteString(driverTable + "\n")
-	text.paragraphf("This table comes from `make prove PART=drivers`, whose [script](../scripts/drivers) has the versions. " +
+	text.paragraphf("This table comes from `make prove PART=drivers LONG=1`, whose [script](../scripts/drivers) has the versions. " +
 		`Each value is the longest time in seconds between two commits of one client, which uses its [recipe](drivers.md) and
 		pauses for 100 ms between transactions. Through the proxy, it uses the default settings instead, with full
 		verification of the server. The proxy's clients run at once, and then all others, on the same machine as the three nodes,
