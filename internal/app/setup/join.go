@@ -106,7 +106,7 @@ func (b Bundle) update(place Place) (done Joined, err error) {
 	if err := b.updateSettings(place, cfg, &done); err != nil {
 		return done, err
 	}
-	err := place.removeServerSecrets(&done)
+	err = place.removeServerSecrets(&done)
 	return done, err
 }
 
