@@ -80,15 +80,15 @@ func (c *combinedFile) add(name string, patch filePatch) error {
 	for _, key := range slices.Sorted(maps.Keys(patched.declarations)) {
 		after := patched.declarations[key]
 		before, existed := c.original.declarations[key]
-		function, isFunction := after.(*ast.FuncDecl)
+		function, _ := after.(*ast.FuncDecl)
+		original, isFunction := before.(*ast.FuncDecl)
 		switch _, isImport := after.(*ast.ImportSpec); {
 		case !existed && isImport:
 			c.insertOnce(c.original.syntax.Name.End(), "\nimport "+key)
 		case !existed:
 			c.insertOnce(c.original.syntax.FileEnd, "\n"+patched.text(after))
 		case isFunction && patched.text(after) != c.original.text(before):
-			body := before.(*ast.FuncDecl).Body //nolint:forcetypeassert // the key is a signature
-			c.insertOnce(body.Lbrace+1, patched.branch(name, function))
+			c.insertOnce(original.Body.Lbrace+1, patched.branch(name, function))
 		}
 	}
 	return nil
