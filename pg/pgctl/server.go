@@ -36,6 +36,7 @@ type server struct {
 	background []func()       // each ends a task that uses the server
 	// needsMessages is true if the next start must explain a failure; see diagnosticOptions.
 	needsMessages atomic.Bool
+	lastPidFile   atomic.Pointer[datadir.PidFile] // see readPidFile
 
 	// The fields below are protected by mu.
 	postmaster *postmaster   // nil if none is running
@@ -139,7 +140,7 @@ func (p *server) adopt() (*postmaster, error) {
 	if server := p.running(); server != nil {
 		return server, nil
 	}
-	file, err := datadir.ReadPidFile(p.cfg.DataDir)
+	file, err := p.readPidFile()
 	if err != nil || file.PID == 0 {
 		return nil, err
 	}
@@ -183,7 +184,7 @@ func (p *server) requireUnused(ctx context.Context, remedy string) error {
 		return errors.New("server is running; " + remedy)
 	}
 	return p.awaitExit(ctx, func(left []int) error {
-		file, err := datadir.ReadPidFile(p.cfg.DataDir)
+		file, err := p.readPidFile()
 		if err != nil {
 			return err
 		}
@@ -277,9 +278,26 @@ func (p *server) waitChange(ctx context.Context, seen uint64) (uint64, error) {
 	}
 }
 
+// readPidFile reads postmaster.pid. If the disk has failed, it returns what the file last contained. No
+// server can start on such a disk, and without the file nothing could prove that the last one has exited.
+func (p *server) readPidFile() (datadir.PidFile, error) {
+	file, err := datadir.ReadPidFile(p.cfg.DataDir)
+	if err == nil {
+		p.lastPidFile.Store(&file)
+	} else if last := p.lastPidFile.Load(); last != nil && errors.Is(err, syscall.EIO) {
+		return *last, nil
+	}
+	return file, err
+}
+
+// remains returns the remaining processes of the server; see process.Remains.
+func (p *server) remains() (left []int, unseen, err error) {
+	return process.RemainsOf(p.cfg.DataDir, p.readPidFile)
+}
+
 // pidFile reads the postmaster.pid of a running server. It returns the zero value after an error.
 func (p *server) pidFile() datadir.PidFile {
-	file, err := datadir.ReadPidFile(p.cfg.DataDir)
+	file, err := p.readPidFile()
 	if err != nil {
 		return datadir.PidFile{}
 	}
@@ -312,7 +330,7 @@ func (p *server) drain(ctx context.Context) error {
 func (p *server) awaitExit(ctx context.Context, late func(left []int) error) error {
 	deadline := p.clock.Now().Add(p.cfg.timeouts.KillAfter)
 	for {
-		left, unseen, err := process.Remains(p.cfg.DataDir)
+		left, unseen, err := p.remains()
 		if err != nil || len(left) == 0 && unseen == nil {
 			return err
 		}
@@ -469,8 +487,9 @@ func (p *server) stopNow(ctx context.Context) error {
 // also when ctx is done, so that an interrupted immediate shutdown never leaves a server running.
 func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 	deadline := p.clock.Now().Add(p.cfg.timeouts.KillAfter)
+	logged := false // Processes that wait for a hung disk survive many signals.
 	for {
-		left, unseen, err := process.Remains(p.cfg.DataDir)
+		left, unseen, err := p.remains()
 		if err = cmp.Or(err, unseen); err != nil {
 			if p.clock.Now().Before(deadline) && p.pause(ctx) == nil {
 				continue
@@ -485,7 +504,10 @@ func (p *server) awaitKilled(ctx context.Context, server *postmaster) error {
 			return p.awaitGone(ctx, server)
 		}
 		if ctx.Err() != nil || !p.clock.Now().Before(deadline) {
-			p.log.Warn("killing PostgreSQL processes", "pids", left)
+			if !logged {
+				p.log.Warn("killing PostgreSQL processes", "pids", left)
+			}
+			logged = true
 			process.Kill(left)
 		}
 		if err := p.pause(ctx); err != nil {

@@ -195,7 +195,7 @@ func (o *observer) absentStatus(ctx context.Context, status pg.Status) (pg.Statu
 	wait, cancel := timectx.With(ctx, o.clock, o.cfg.timeouts.KillAfter, "wait for PostgreSQL processes to exit")
 	defer cancel()
 	for {
-		left, unseen, err := process.Remains(o.cfg.DataDir)
+		left, unseen, err := o.server.remains()
 		if err != nil {
 			return status, err
 		}

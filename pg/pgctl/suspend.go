@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"os"
 	"syscall"
-
-	"github.com/pghad/pghad/internal/postgres/process"
 )
 
 // Suspend implements pg.Controller by sending SIGSTOP to every process of the server. A process that
@@ -41,7 +39,7 @@ func (p *server) signalAll(signal syscall.Signal) error {
 			return fmt.Errorf("could not signal the postmaster: %w", err)
 		}
 	}
-	pids, unseen, err := process.Remains(p.cfg.DataDir)
+	pids, unseen, err := p.remains()
 	for _, pid := range pids {
 		if failed := syscall.Kill(pid, signal); failed != nil && !gone(failed) {
 			err = cmp.Or(err, fmt.Errorf("could not signal process %d: %w", pid, failed))

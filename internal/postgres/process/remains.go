@@ -22,11 +22,16 @@ func InUse(dataDir, seen string) error {
 // (unseen) is a pg.ErrDataInUse error. The shared memory may stay in use briefly after the last
 // process exits.
 func Remains(dataDir string) (left []int, unseen, err error) {
+	return RemainsOf(dataDir, func() (datadir.PidFile, error) { return datadir.ReadPidFile(dataDir) })
+}
+
+// RemainsOf is like Remains, but gets the content of postmaster.pid from a function.
+func RemainsOf(dataDir string, pidFile func() (datadir.PidFile, error)) (left []int, unseen, err error) {
 	left, err = List(dataDir)
 	if err != nil || len(left) > 0 {
 		return left, nil, err
 	}
-	file, err := datadir.ReadPidFile(dataDir)
+	file, err := pidFile()
 	if err != nil || file.Memory == (datadir.SharedMemory{}) {
 		return nil, nil, err
 	}
