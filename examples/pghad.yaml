@@ -144,6 +144,7 @@ api:
   #removal_delay: 5s
   #election_timeout: 10s
   #silence: 1s                # an unreachable primary is replaced after this time
+  #hang: 2s                   # a primary whose disk or server hangs is replaced after this time
 
 # In quorum and sync mode, commits wait for standbys. In async mode they do not, and a failover can
 # lose the most recent ones. See docs/guarantees.md.

@@ -247,6 +247,8 @@ func (n *Node) createParts(coordinator *SwitchoverCoordinator) {
 		Clock:     cfg.Clock,
 		AwaitTurn: e.awaitTurn,
 	}}
+	n.follower.detector = n.promises.detector
+	n.promises.comparison = &comparison{env: e, asked: make(chan struct{}, 1)}
 	n.promises.transfer = &reach.Transfer{
 		Tester:    e.serverWith(pg.FeatureProbe),
 		OnChange:  e.notify,

@@ -6,7 +6,6 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/internal/departure"
 	"github.com/pghad/pghad/ha/internal/drain"
-	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/decide/role"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -119,9 +118,8 @@ func (l *leader) departureView(v observation) departure.View {
 			view.Sessions[h.Name] = h.Session
 		}
 	}
-	connected := pg.SyncView{Setting: v.server.Sync, Flush: v.server.Flushed, Senders: v.server.Senders}
 	for _, m := range recorded.Members {
-		if quorum.Streams(connected, m) {
+		if streams(v.server, m) {
 			view.Streaming = append(view.Streaming, m)
 		}
 	}

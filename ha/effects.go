@@ -2,7 +2,8 @@ package ha
 
 // Effects contains hooks that are called before and after each action with an external effect, such
 // as a store transaction, a promised term, a start, a stop, a promotion or a rewind. Tests use them
-// to crash the process at an exact point. Nil functions are skipped.
+// to crash the process at an exact point. Nil functions are skipped. Calls can be concurrent when a
+// primary gives up a hung server.
 type Effects struct {
 	Before func(name string)
 	After  func(name string)

@@ -43,9 +43,12 @@ func (e *env) notify() {
 }
 
 // wakeUp ends the loop's pause without forcing a read of the store.
-func (e *env) wakeUp() {
+func (e *env) wakeUp() { signal(e.wake) }
+
+// signal wakes the receiver of a channel whose capacity is one. It never blocks.
+func signal(wake chan<- struct{}) {
 	select {
-	case e.wake <- struct{}{}:
+	case wake <- struct{}{}:
 	default:
 	}
 }

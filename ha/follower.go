@@ -32,6 +32,7 @@ type follower struct {
 	slots       *slotManager
 	access      *reach.Access
 	duplicate   *duplicateDetector
+	detector    *reach.Primary
 	source      *sourceCluster
 	promiseLeft func() time.Duration      // the remaining time of this node's promise not to vote
 	drain       func(ctx context.Context) // prepares the clients for a planned stop of the server
@@ -205,6 +206,8 @@ func (f *follower) step(ctx context.Context, v observation, term followedTerm, v
 // decide calls the decide function until its result is not a request for information. It returns that
 // plan, and the view with the answers to the requests.
 func (f *follower) decide(ctx context.Context, system string, view follow.View, decide func(follow.View) follow.Plan) (follow.Plan, follow.View, error) {
+	asking, cancel := f.detector.UntilSuspected(ctx, view.Term) // for requests to the upstream
+	defer cancel()
 	for {
 		plan := decide(view)
 		switch plan.Action {
@@ -220,11 +223,11 @@ func (f *follower) decide(ctx context.Context, system string, view follow.View, 
 				view.Isolated = f.position(ctx)
 			}
 		case follow.Identify:
-			view.Remote, view.RemoteErr = f.identify(ctx, system, plan.To)
+			view.Remote, view.RemoteErr = f.identify(asking, system, plan.To)
 		case follow.CheckStream:
-			view.Diagnosis = &follow.Diagnosis{Obstacle: f.checkStream(ctx, plan.To.Upstream, view.Holds())}
+			view.Diagnosis = &follow.Diagnosis{Obstacle: f.checkStream(asking, plan.To.Upstream, view.Holds())}
 		case follow.CompareWAL:
-			view.Compared = f.compare(ctx, view, plan.To.Upstream)
+			view.Compared = f.compare(asking, view, plan.To.Upstream)
 		case follow.FindPrimary:
 			found, err := f.source.search(ctx, system)
 			view.Primary = &follow.Primary{Upstream: found.Upstream, Remote: found.Remote, Err: err}

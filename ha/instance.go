@@ -193,7 +193,7 @@ func (cfg InstanceConfig) checkPieces() error {
 // enforces between the lease and the other timeouts would not hold otherwise.
 func (cfg InstanceConfig) checkTiming() error {
 	want := cfg.Elector.cfg.Timing
-	want.Silence = 0 // Only the Instance uses it.
+	want.Silence, want.Hang = 0, 0 // Only the Instance uses them.
 
 	lease := leasing.LockerOf(cfg.Locker).Timing()
 	locker := want
@@ -208,7 +208,7 @@ func (cfg InstanceConfig) checkTiming() error {
 	tracker.Request = cfg.Tracker.cfg.Request
 
 	coordinator := cfg.Coordinator.cfg.Timing
-	coordinator.Silence = 0
+	coordinator.Silence, coordinator.Hang = 0, 0
 
 	return errors.Join(
 		compareTiming("Locker", locker, want),

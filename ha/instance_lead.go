@@ -121,6 +121,7 @@ func (i *Instance) runPieces(ctx context.Context, v observation) (done bool, out
 	term := l.activeTerm
 	i.tracker.cfg.Self = l.self() // A re-clone since the last term has changed the incarnation.
 	term.tracker = i.tracker
+	term.quorumIsStable = false
 	term.trackerIdle = false // A tracker that has not run may have work to do.
 	l.prepareTracker(ctx, v)
 	switchoverDue := !l.noSwitchoverDue(v.records)

@@ -19,6 +19,16 @@ import (
 
 // This file restarts the primary in place, on the same timeline and in the same term.
 
+// finishShutdown turns a shutdown that another program has requested into a fast one, and waits for it
+// as long as it makes progress.
+func (l *leader) finishShutdown(ctx context.Context) error {
+	l.cfg.Logger.WarnContext(ctx, "PostgreSQL is shutting down at the request of another program; restarting it",
+		"hint", "run pghad maintenance enable before you stop it")
+	return l.server.shutDown(ctx, l.cfg.Timing.TTL, "server/stop", func(ctx context.Context) error {
+		return l.cfg.Postgres.Stop(ctx, pg.StopFast)
+	})
+}
+
 // startPrimary starts the server as the primary of its current timeline. A long crash recovery
 // continues in the background until it finishes, the write lease expires, or the server is stopped.
 func (l *leader) startPrimary(ctx context.Context, v observation, setting pg.SyncSetting) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -60,8 +61,15 @@ func (l *leader) serve(ctx context.Context, v observation, closed string) (out o
 		// The write of the waiver has failed, or a repair has replaced the record. Fast failover stays
 		// off until the waiver has been revoked and written again.
 		term.writeLease.RequestReclaim()
-	case out.idle && l.mayWaive(v.records, v.server):
-		return out, l.waive(ctx, v.records.Quorum)
+	case term.writeLease.Waived() && len(v.recorded().Members)+spareReplicas(v.records) <= v.recorded().K:
+		// No successor could commit, so the waiver would only make this node depend on its last members.
+		term.writeLease.RequestReclaim()
+	case v.server.GateOpen && term.quorumIsStable && l.mayWaive(v.records):
+		waived, err := l.waive(ctx, v.records.Quorum)
+		if !waived { // The first promises are due at any moment.
+			out.pause = min(out.pause, shortPause)
+		}
+		return out, err
 	}
 	return out, nil
 }
@@ -90,7 +98,11 @@ func (l *leader) stepPieces(ctx context.Context, v observation) (done bool, out 
 func (l *leader) prepareTracker(ctx context.Context, v observation) {
 	term := l.activeTerm
 	l.slots.update(ctx, v.records, v.server, "")
-	term.others = v.records.Members
+	// The record of a node remains for a TTL after its host has failed.
+	down := l.downMembers(v.recorded(), v.server)
+	term.others = slices.DeleteFunc(slices.Clone(v.records.Members), func(h stored.Host) bool {
+		return slices.ContainsFunc(down, func(m quorum.Member) bool { return m.Node == h.Name })
+	})
 	// What the tracker has verified about the walsenders does not survive a restart of the server.
 	if term.tracked != v.server.Generation {
 		term.tracked = v.server.Generation
@@ -145,6 +157,7 @@ func (l *leader) quorumSeen(records Records) QuorumSeen {
 		Revision: records.Quorum.Revision,
 		Removed:  records.Removed(),
 		Zones:    clusterstate.Zones(records),
+		silent:   l.activeTerm.writeLease.Silent(),
 	}
 	for _, m := range records.QuorumMembers {
 		if m == l.self() {
@@ -177,7 +190,12 @@ func (l *leader) afterTrackerStep(ctx context.Context, step trackerStep) (busy b
 	report := step.report
 	err = step.err
 	if errors.Is(err, writelease.ErrWaived) {
-		return true, term.heartbeat.Reclaim(ctx)
+		term.quorumIsStable = false
+		if err := term.heartbeat.Reclaim(ctx); err != nil {
+			return true, err
+		}
+		term.writeLease.SkipPause()
+		return true, nil
 	}
 	if term.tracker.Settled() {
 		term.writeLease.Settle(report.Recorded.Config)
@@ -189,6 +207,7 @@ func (l *leader) afterTrackerStep(ctx context.Context, step trackerStep) (busy b
 		return false, fmt.Errorf("quorum: %w", err)
 	}
 	term.tracking = report.Step.Why
+	term.quorumIsStable = term.tracker.Settled() && report.Step.Kind == quorum.None && len(report.Done) == 0
 	term.trackerIdle = term.tracker.Settled() && report.Step.Kind == quorum.None && len(report.Step.Waits) == 0
 	if len(report.Step.Waits) > 0 {
 		term.tracking += " [" + strings.Join(report.Step.Waits, "; ") + "]"
@@ -298,54 +317,75 @@ func nodesWithoutRecord(rec stored.Quorum, inForce pg.SyncSetting, primary Local
 }
 
 // mayWaive reports whether the cluster is healthy enough to enable fast failover.
-func (l *leader) mayWaive(records Records, server pg.Status) bool {
+func (l *leader) mayWaive(records Records) bool {
 	if !l.cfg.Postgres.Supports(pg.FeatureSuspend) {
 		return false // the server must be suspended if the promises expire
 	}
 	if !l.activeTerm.heartbeat.MayWaive() {
 		return false
 	}
-	if l.memory.State().Maintenance || l.switchoverPending(records) {
+	aboutToHandOver := l.switchoverPending(records) && records.SwitchoverState.Value != record.SwitchoverCommitted
+	if l.memory.State().Maintenance || aboutToHandOver {
 		return false
 	}
-	obstacle := lead.MayWaive(records.Quorum.Value.Config, l.members(records, server))
+	obstacle := lead.MayWaive(records.Quorum.Value.Config, l.members(records), spareReplicas(records))
 	return obstacle == ""
 }
 
 // waive enables fast failover. It waives the lease of the leader lock, which lets the members elect
-// another node as soon as they suspect this one.
-func (l *leader) waive(ctx context.Context, recorded record.Rec[stored.Quorum]) error {
+// another node as soon as they suspect this one. It returns false if too few have given promises.
+func (l *leader) waive(ctx context.Context, recorded record.Rec[stored.Quorum]) (bool, error) {
 	term := l.activeTerm
 	nonce, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil {
-		return err
+		return false, err
 	}
 	back, err := defaults.Nonce(l.cfg.Rand)
 	if err != nil || !term.writeLease.Waive(back) {
-		return err
+		return false, err
 	}
 	next := recorded.Value.Next(nonce, recorded.Value.Config)
 	next.Deposable = true
 	// The lease stays waived after an error, because the write may still be applied. Otherwise the
 	// members could depose a primary that keeps serving clients.
-	return l.commitAsLeader(ctx, "quorum/waive", dcs.Txn{
+	return true, l.commitAsLeader(ctx, "quorum/waive", dcs.Txn{
 		If:   []dcs.Guard{recorded.Guard(l.keys.Quorum())},
 		Then: []dcs.Op{{Key: l.keys.Quorum(), Value: stored.Encode(next)}},
 	})
 }
 
 // members returns the current state of the recorded members.
-func (l *leader) members(records Records, server pg.Status) []lead.Member {
+func (l *leader) members(records Records) []lead.Member {
+	term := l.activeTerm
+	silent := term.writeLease.Silent()
 	var members []lead.Member
 	for _, m := range records.Quorum.Value.Members {
 		published, there := records.Member(m.Node)
 		there = there && published.Incarnation == m.Incarnation
+		runs := slices.Contains(records.Alive, m.Node)
+		if m == term.Former && published.Pledge < term.Term {
+			// After a switchover, it is about to start as a standby. Otherwise its locks may have outlived it.
+			runs = records.Failover.Value.Handover != nil
+		}
 		members = append(members, lead.Member{
-			Suspects:     there && published.Missing == l.activeTerm.Term,
+			Suspects:     there && published.Missing == term.Term,
 			FastFailover: there && published.Silence > 0,
 			NoFailover:   published.NoFailover,
-			Streams:      quorum.Streams(pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}, m),
+			Available:    there && runs && !slices.Contains(silent, m),
 		})
 	}
 	return members
+}
+
+// spareReplicas counts the running replicas that are not recorded members, but could become ones.
+func spareReplicas(records Records) (count int) {
+	for _, h := range records.Members {
+		node := h.Value
+		recorded := records.Quorum.Value.InD(quorum.Member{Node: h.Name, Incarnation: node.Incarnation})
+		mayJoin := !node.NoSync && !node.Witness && node.Tags.ReplicateFrom == "" && node.Floor == nil
+		if !recorded && mayJoin && slices.Contains(records.Alive, h.Name) {
+			count++
+		}
+	}
+	return count
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/pg"
 )
@@ -122,6 +123,9 @@ func (l *leader) switchoverSeen(records Records, server pg.Status) SwitchoverSee
 		seen.Busy = "a quorum change has an unknown outcome"
 	} else if !server.GateOpen {
 		seen.Busy = "the primary is not accepting connections yet"
+	}
+	if records.SwitchoverState.Value == record.SwitchoverCommitted && l.mayWaive(records) {
+		seen.awaitFastFailover = l.cfg.Timing.Silence
 	}
 	return seen
 }

@@ -2,13 +2,18 @@ package ha
 
 import (
 	"errors"
+	"fmt"
 	"slices"
+	"syscall"
+	"time"
 
 	"github.com/pghad/pghad/ha/internal/lead"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/localstate"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -44,6 +49,7 @@ func (l *leader) view(v observation) lead.View {
 
 		Server:   v.server,
 		Disk:     v.disk,
+		DiskErr:  markStorageLost(v.diskErr),
 		Recovery: term.start.progress(l.cfg.Clock.Now(), v.server, v.disk, l.work),
 	}
 	view.Recovery.Planned = term.stop == stopDone
@@ -55,6 +61,7 @@ func (l *leader) view(v observation) lead.View {
 		view.Unsaved = errors.Is(v.storeErr, localstate.ErrNotSaved)
 	} else {
 		view.Quorum = v.recorded()
+		view.Down = len(l.downMembers(view.Quorum, v.server))
 		view.Records = l.recordsView(v, view.HoldsLock)
 	}
 	// A leader that cannot save its state still uses the records to decide whether to give up.
@@ -94,6 +101,8 @@ func (l *leader) takeoverView(v observation) lead.Takeover {
 	takeover := lead.Takeover{
 		Deposed:  clusterstate.Deposed(v.records) && v.records.Failover.Value.ID > term.Term,
 		Switched: !found || promotion.SwitchAt != 0,
+
+		RecentFailovers: failoversSince(v.records.History.Value, l.cfg.Wall().Add(-lead.BackoffWindow)),
 	}
 	if v.server.Ended() || v.storeErr != nil {
 		candidates := candidatesWithSpace(v.records, term.state.Served)
@@ -103,8 +112,49 @@ func (l *leader) takeoverView(v observation) lead.Takeover {
 	if !clusterstate.ManualFailover(v.records) {
 		takeover.Replacement = replacement(v.records, term.Term)
 		takeover.OthersCanElect = clusterstate.CanElectWithoutPrimary(v.records)
+		successor := lead.Successor(v.recorded(), l.settings.Relaxed, candidatesWithSpace(v.records, term.state.Served), 0)
+		takeover.HasSuccessor = takeover.OthersCanElect && successor != ""
 	}
 	return takeover
+}
+
+// markStorageLost adds lead.ErrStorageLost to an error of the data directory if that applies.
+func markStorageLost(err error) error {
+	if errors.Is(err, pg.ErrNoData) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) {
+		return fmt.Errorf("%w: %w", lead.ErrStorageLost, err)
+	}
+	return err
+}
+
+// failoversSince counts the automatic failovers after a time.
+func failoversSince(history stored.History, since time.Time) (count int) {
+	for _, term := range slices.Backward(history) {
+		if at, err := time.Parse(time.RFC3339, term.At); err != nil || at.Before(since) {
+			break
+		}
+		if term.Cause == stored.CauseFailover {
+			count++
+		}
+	}
+	return count
+}
+
+// downMembers returns the recorded members that seem to be down, although their records may not have
+// expired yet. These are the members that have stopped answering, and a former primary that was
+// replaced in an election and has not returned.
+func (l *leader) downMembers(recorded quorum.Config, server pg.Status) []quorum.Member {
+	term := l.activeTerm
+	silent := term.writeLease.Silent()
+	elected := !term.state.Won.IsZero()
+	return slices.DeleteFunc(slices.Clone(recorded.Members), func(m quorum.Member) bool {
+		replaced := elected && m == term.Former && !streams(server, m)
+		return !replaced && !slices.Contains(silent, m)
+	})
+}
+
+// streams reports whether a replica is streaming from a primary.
+func streams(server pg.Status, m quorum.Member) bool {
+	return quorum.Streams(pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}, m)
 }
 
 // successorDuring returns the member that could take over sooner than a recovery ends, or "".

@@ -33,6 +33,7 @@ type observer struct {
 	savedText    string         // the encoded form of savedRecords; see saved
 	savedRecords stored.Remembered
 	served       stored.Committed // the newest position that this node has committed as the current leader
+	unreadable   lastError        // of reading the data directory
 	refusal      error            // why the node does not accept the records; see safeguard.Judge
 }
 
@@ -44,6 +45,7 @@ type observation struct {
 	server    pg.Status
 	data      role.Data
 	disk      pg.OnDisk // valid only if data is present and no server is running
+	diskErr   error     // why disk could not be read
 	// inRecovery is true if the server is silent in maintenance mode, and its files show a standby.
 	inRecovery bool
 	// staleReason explains why the store is stale. It is "" if the store is current or unavailable.
@@ -100,7 +102,7 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 	v.server = status
 	v.data = role.DataPresent
 	if v.server.Ended() {
-		v.disk, v.data = o.onDisk(ctx)
+		v.disk, v.data, v.diskErr = o.onDisk(ctx)
 	} else if v.silent() && o.memory.State().Maintenance {
 		v.inRecovery = o.inRecovery(ctx)
 	}
@@ -167,17 +169,17 @@ func (o *observer) read(ctx context.Context) (Records, error) {
 	return o.cfg.Reader.Parse(kvs), nil
 }
 
-func (o *observer) onDisk(ctx context.Context) (pg.OnDisk, role.Data) {
+func (o *observer) onDisk(ctx context.Context) (pg.OnDisk, role.Data, error) {
 	disk, err := o.cfg.Postgres.OnDisk(ctx)
 	switch {
 	case errors.Is(err, pg.ErrNoData):
-		return disk, role.DataNone
+		return disk, role.DataNone, err
 	case errors.Is(err, pg.ErrIncompleteCopy) || (err == nil && o.memory.State().Copying):
-		return disk, role.DataIncomplete
-	case err != nil:
+		return disk, role.DataIncomplete, err
+	case o.unreadable.note(err):
 		o.cfg.Logger.WarnContext(ctx, "could not read the data directory", "error", err)
 	}
-	return disk, role.DataPresent
+	return disk, role.DataPresent, err
 }
 
 // inRecovery reports whether the files of a running server show that it is a standby. A promotion

@@ -74,6 +74,7 @@ type PostgresController = pg.Controller
 //	RemovalDelay     how long a member may be down before it leaves the quorum (5 s)
 //	ElectionTimeout  how long an election waits for votes (10 s)
 //	Silence          how long a primary may be silent before a fast failover; negative disables it (1 s)
+//	Hang             how long its disk or server may hang before a failover; negative disables that rule (2 s)
 //	MaxDrift         the largest relative difference between the rates of two clocks (0.01)
 type Timing = timing.Timing
 

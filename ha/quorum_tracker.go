@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/ha/internal/writelease"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/defaults"
@@ -66,6 +67,8 @@ type QuorumSeen struct {
 	Removed []string
 	// Zones maps nodes to their zones, including nodes that are down. See quorum.View.
 	Zones map[string]string
+
+	silent []quorum.Member // see quorum.View
 }
 
 // QuorumTrackerConfig configures a [QuorumTracker]. Store, Keys, Postgres and Self are required.
@@ -318,7 +321,7 @@ func (t *QuorumTracker) observe(ctx context.Context) (quorum.View, error) {
 	rec := t.seen.Record
 	t.required.set(rec.Setting(), sync.Setting)
 	view := quorum.View{
-		Recorded: rec.Config, Sync: sync, Progress: t.progress, Removed: t.seen.Removed, Zones: t.seen.Zones,
+		Recorded: rec.Config, Sync: sync, Progress: t.progress, Removed: t.seen.Removed, Zones: t.seen.Zones, Silent: t.seen.silent,
 		Mode: t.cfg.Mode, Relaxed: t.cfg.Relaxed, MaxK: t.cfg.MaxK, MaxLag: t.cfg.MaxLag,
 	}
 	held := make(map[quorum.Member]bool, len(t.seen.Replicas))
@@ -382,15 +385,31 @@ func (t *QuorumTracker) inheritedLost(rec quorum.Config, sync pg.SyncView) bool 
 
 // execute checks the lock again, performs one step, and updates the progress.
 func (t *QuorumTracker) execute(ctx context.Context, lock LeaderLock, view quorum.View, step quorum.Step) error {
+	if err := lock.Check(); errors.Is(err, writelease.ErrWaived) && !keepsPromisesValid(view.Recorded, step) {
+		return err // The step does not begin until the waiver has been revoked.
+	}
 	t.report(QuorumStepInfo{Step: step})
 	err := lock.Check()
-	if err != nil {
+	keepsWaiver := errors.Is(err, writelease.ErrWaived) && keepsPromisesValid(view.Recorded, step)
+	if err != nil && !keepsWaiver {
 		err = fmt.Errorf("quorum step %q requires the leader lock: %w", step.Kind, err)
 	} else {
-		err = t.effect(ctx, lock, view, step)
+		err = t.effect(ctx, lock, view, step, keepsWaiver)
 	}
 	t.report(QuorumStepInfo{Step: step, Done: true, Err: err})
 	return err
+}
+
+// keepsPromisesValid reports whether promises that prevent an election under the recorded quorum still do
+// after a step. The primary then keeps its waiver, and with it fast failover.
+func keepsPromisesValid(recorded quorum.Config, step quorum.Step) bool {
+	if step.Kind != quorum.WriteRecord {
+		return true
+	}
+	// Any k members block an election, however many others there are.
+	next := step.Record
+	isRemoved := func(m quorum.Member) bool { return !slices.Contains(next.Members, m) }
+	return next.K == recorded.K && next.Mode == recorded.Mode && !slices.ContainsFunc(recorded.Members, isRemoved)
 }
 
 func (t *QuorumTracker) report(info QuorumStepInfo) {
@@ -402,10 +421,10 @@ func (t *QuorumTracker) report(info QuorumStepInfo) {
 	}
 }
 
-func (t *QuorumTracker) effect(ctx context.Context, lock LeaderLock, view quorum.View, step quorum.Step) error {
+func (t *QuorumTracker) effect(ctx context.Context, lock LeaderLock, view quorum.View, step quorum.Step, keepsWaiver bool) error {
 	switch step.Kind {
 	case quorum.WriteRecord:
-		if err := t.write(ctx, lock, step.Record); err != nil {
+		if err := t.write(ctx, lock, step.Record, keepsWaiver); err != nil {
 			return err
 		}
 		t.noteChange(ctx, view.Recorded, step)
@@ -446,12 +465,14 @@ func (t *QuorumTracker) noteChange(ctx context.Context, before quorum.Config, st
 
 // write writes a new version of the record, conditional on the lock and on the last known revision.
 // Once it succeeds, no earlier write can be applied.
-func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.Config) error {
+func (t *QuorumTracker) write(ctx context.Context, lock LeaderLock, next quorum.Config, keepsWaiver bool) error {
 	nonce, err := defaults.Nonce(t.cfg.Rand)
 	if err != nil {
 		return fmt.Errorf("write quorum: %w", err)
 	}
 	rec := t.seen.Record.Next(nonce, next)
+	// The waiver is never restored here. A revocation may have been written, and be about to take effect.
+	rec.Deposable = keepsWaiver && t.seen.Record.Deposable
 	ctx, cancel := timectx.With(ctx, t.cfg.Clock, t.cfg.Request, "writing the quorum")
 	defer cancel()
 	key := t.cfg.Keys.Quorum()

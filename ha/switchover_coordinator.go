@@ -134,11 +134,12 @@ type switchoverMark struct {
 
 // SwitchoverSeen is the input of a step. The caller must have just read it.
 type SwitchoverSeen struct {
-	Office      Office // this node's term, with a valid lease
-	Records     Records
-	Server      pg.Status
-	Maintenance bool
-	Busy        string // what must finish before the server may be stopped, or ""
+	Office            Office // this node's term, with a valid lease
+	Records           Records
+	Server            pg.Status
+	Maintenance       bool
+	Busy              string        // what must finish before the server may be stopped, or ""
+	awaitFastFailover time.Duration // see switchover.View
 	// DrainTimeout is the time that each open transaction has to finish before the server is stopped.
 	// Zero selects 3 s, and a negative value disables the drain. The drain is limited to
 	// Timing.ElectionTimeout.
@@ -355,6 +356,7 @@ func (c *SwitchoverCoordinator) view(seen SwitchoverSeen) switchover.View {
 		HandoverFailure:       c.trouble,
 		Speed:                 c.walRate.speed,
 		Elapsed:               elapsed,
+		AwaitFastFailover:     seen.awaitFastFailover,
 		Prepare:               prepare,
 	}
 	if term, found := now.History.Value.Find(seen.Office.Term); found && term.Cause == stored.CauseFailover {

@@ -54,6 +54,14 @@ type Controller interface {
 	// Status.WritesRefused.
 	SelfCheck(ctx context.Context) error
 
+	// CheckProgress starts a write to the disks of a running primary or standby. It returns an error only
+	// if a disk or the server has demonstrably done no work by the time ctx is done. A disk that completes
+	// other writes, and a server that lacks CPU time, are not hung. It must return when ctx is done even if
+	// the disk hangs, and may be called while another method is running.
+	//
+	// Errors for Timing.Hang in a row can cause a failover. It requires FeatureProgress.
+	CheckProgress(ctx context.Context) error
+
 	// Starting and stopping.
 
 	// Init creates a data directory with initdb and sets up the managed settings and the

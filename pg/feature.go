@@ -24,6 +24,9 @@ const (
 	// FeatureProbe covers Ping and TestTransfer. A standby needs it to detect a failed primary before
 	// the lease expires, and a primary that responds but delivers no WAL.
 	FeatureProbe Feature = "probe"
+	// FeatureProgress covers CheckProgress. Without it, a hung primary is replaced only after its
+	// self-check has failed for a TTL.
+	FeatureProgress Feature = "progress"
 	// FeatureStoppedPosition covers StoppedPosition.
 	FeatureStoppedPosition Feature = "stopped-position"
 	// FeatureCheckStream covers CheckStream.
@@ -77,6 +80,9 @@ func (Unsupported) Ping(context.Context, Upstream) error { return errors.ErrUnsu
 
 // TestTransfer returns errors.ErrUnsupported.
 func (Unsupported) TestTransfer(context.Context, Upstream) error { return errors.ErrUnsupported }
+
+// CheckProgress returns errors.ErrUnsupported.
+func (Unsupported) CheckProgress(context.Context) error { return errors.ErrUnsupported }
 
 // StoppedPosition returns errors.ErrUnsupported.
 func (Unsupported) StoppedPosition(context.Context) (Position, Lineage, error) {

@@ -54,6 +54,10 @@ func (t *traced) SelfCheck(ctx context.Context) error {
 	return t.begin(ctx, "SelfCheck")(t.inner.SelfCheck(ctx))
 }
 
+func (t *traced) CheckProgress(ctx context.Context) error {
+	return t.begin(ctx, "CheckProgress")(t.inner.CheckProgress(ctx))
+}
+
 func (t *traced) Init(ctx context.Context) error {
 	return t.begin(ctx, "Init")(t.inner.Init(ctx))
 }

@@ -20,7 +20,7 @@ func (c *Client) askPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 			return err
 		}
 		q := newWireRequest(ask)
-		renewable := !ask.Ended && ask.Leaving == ""
+		renewable := ask.IsForPromise()
 		body, conn, err := c.post(ctx, where+promisePath, q, renewable)
 		if err == nil {
 			promise, err = readResponse(body, q)

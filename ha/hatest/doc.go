@@ -124,6 +124,7 @@
 // settings that simulate them:
 //
 //	F1  postmaster killed            kill-server
+//	    postmaster asked to stop     terminate
 //	F2  other process killed         kill-backend (the postmaster terminates all others)
 //	F3  postmaster frozen            freeze NODE postmaster
 //	F4  other process frozen         freeze NODE startup|receiver|checkpointer, freeze-commit
@@ -164,6 +165,7 @@
 //	F33 disk full                    fill-disk (only the creation of WAL files fails)
 //	    disk read-only               readonly-disk NODE all|data|state
 //	F34 slow disk                    slow-disk; for an fsync error, use kill-backend
+//	    hung disk, failed disk       hang-disk; fail NODE data-disk
 //	    large server                 large NODE startup|replay|checkpoint|shutdown|promotion|copy 3m
 //	F35 corrupt files                lose-history, damage, fail NODE read-wal
 //	    corrupt WAL tail, no reboot  damage-wal NODE BYTES server|agent

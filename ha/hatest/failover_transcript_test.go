@@ -37,28 +37,30 @@ at 6s isolate a for 14s
 // comments are the steps of "A failover through the code" in ARCHITECTURE.md, and docs/protocol.md
 // describes the keys.
 const failoverTranscript = `
-# 1. The healthy primary a waives the lease of its lock, which enables fast failover.
+# 1. The healthy primary a waives the lease of its lock, which enables fast failover. A new member
+# leaves the waiver in place.
+a store   quorum: a + ANY 1 (b), deposable
 a store   quorum: a + ANY 1 (b, c), deposable
 - the network of a fails
 
 # 2, 3. The promises not to vote expire, first on the primary and then on the members.
 a server  suspend
-c store   members/c: suspects the primary of term 1
 b store   members/b: suspects the primary of term 1
+c store   members/c: suspects the primary of term 1
 
-# 4. c becomes the coordinator and deposes a, whose lock has not expired yet.
-c store   epoch_manager: acquire
+# 4. b becomes the coordinator and deposes a, whose lock has not expired yet.
+b store   epoch_manager: acquire
           failover_state: election 2, fencing
           leader: delete
 
 # 5. Each member isolates its server before it votes, so a cannot get another commit acknowledged.
-b server  stop receiving WAL
 c server  stop receiving WAL
-b store   election/2/b: WAL ends at 0/1001128
+b server  stop receiving WAL
 c store   election/2/c: WAL ends at 0/1001128
+b store   election/2/b: WAL ends at 0/1001128
 
 # 6. Every acknowledged commit is on b or c. Their positions are equal, so the name decides.
-c store   failover_state: election 2, won by b
+b store   failover_state: election 2, won by b
 
 # 7. The winner isolates its server again, in case it has restarted, and then takes the lock.
 b server  stop receiving WAL
@@ -67,17 +69,21 @@ b store   leader: acquire
           quorum: b + ANY 1 (a, c)
           history: term 2 reserves timeline 2
           current_promoting_host: b
-c store   epoch_manager: delete
 
 # 8 to 10. Clients can connect only after c has followed b onto the new timeline.
 b server  promote
+c server  set the upstream
 b store   history: timeline 2 begins at 0/1001128
           timeline: 2
-c server  set the upstream
 b server  open client access
+b store   epoch_manager: delete
 
 # 11. b rewrites the quorum unchanged, so that no earlier write can still apply. Later it removes a.
 b store   quorum: b + ANY 1 (a, c)
+b store   quorum: b + ANY 1 (c)
+
+# 1 again. Node a looks like a spare replica until its locks expire, so b waives its lease for that time.
+b store   quorum: b + ANY 1 (c), deposable
 b store   quorum: b + ANY 1 (c)
 
 # 2 again. One TTL after the suspension, a stops its server.
@@ -91,8 +97,8 @@ a server  rewind
 a server  start
 a server  set the upstream
 
-# 11 and 1 again. With a back in the quorum, b enables fast failover.
-b store   quorum: b + ANY 1 (a, c)
+# 1 and 11 again. With a running again, b enables fast failover and adds a to the quorum.
+b store   quorum: b + ANY 1 (c), deposable
 b store   quorum: b + ANY 1 (a, c), deposable
 `
 

@@ -24,6 +24,7 @@ func NewPlan(seed uint64) Plan {
 	drawSymptoms(&p, newRand(seed, streamSymptoms))
 	drawLargeServers(&p, newRand(seed, streamLarge))
 	drawLimits(&p, newRand(seed, streamLimits))
+	drawDiskFaults(&p, newRand(seed, streamDiskFaults))
 	drawFeatures(&p, newRand(seed, streamFeatures))
 	return p
 }

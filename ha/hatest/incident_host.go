@@ -79,6 +79,17 @@ func (s *simulation) readOnlyDisk(i Incident, h *host) (undo func()) {
 	return func() { h.readOnlyData, h.readOnlyState = h.readOnlyData-data, h.readOnlyState-state }
 }
 
+// hangDisk blocks all writes of a host's server and agent that begin before the incident ends.
+func (s *simulation) hangDisk(i Incident, h *host) (undo func()) {
+	until := s.plan.Length
+	if i.For > 0 {
+		until = min(until, s.world.Now()+i.For)
+	}
+	h.DiskHangsUntil = max(h.DiskHangsUntil, until)
+	h.diskHangs.Add(1)
+	return func() { h.diskHangs.Add(-1) }
+}
+
 // writesToDisk reports whether a step of a server operation fails on a read-only disk.
 func writesToDisk(step string) bool {
 	return !strings.HasPrefix(step, "stop/") && step != "start/kill"

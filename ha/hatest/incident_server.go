@@ -105,3 +105,16 @@ func (s *simulation) emptySetting(h *host) (undo func()) {
 	})
 	return func() {}
 }
+
+// terminate asks a server to shut down, as another program would with a signal.
+func (s *simulation) terminate(h *host) (undo func()) {
+	if h.Down || s.records.Maintenance.On() || s.servers.cluster.Server(h.name).Process != pg.ProcessRunning {
+		return nil
+	}
+	s.operate(func(ctx context.Context, d *console) error {
+		return d.onServer(ctx, s.servers, h.name, func(ctx context.Context, k *controller) error {
+			return k.Stop(ctx, pg.StopFast)
+		})
+	})
+	return func() {}
+}

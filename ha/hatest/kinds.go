@@ -149,6 +149,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"kill-backend":    {args: 1, lasts: untracked, impact: unimpaired, begin: onServer((*pgmodel.Cluster).KillBackend, nil)},
 		"kill-process":    {args: 2, lasts: untracked, impact: unimpaired, begin: onServer((*pgmodel.Cluster).KillBackend, nil)}, // the postmaster terminates the others
 		"freeze":          {args: 2, begin: (*simulation).freeze},
+		"terminate":       {args: 1, lasts: momentary, impact: brieflyImpaired, begin: onHost((*simulation).terminate)},
 		"freeze-commit":   {args: 1, begin: onHost((*simulation).freezeCommit)},
 		"cancel":          {args: 1, lasts: untracked, impact: unimpaired, begin: onHost((*simulation).cancel)},
 		"hang":            {args: 2, lasts: momentary, begin: (*simulation).hang},
@@ -179,6 +180,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"recycle":       {args: 1, lasts: momentary, impact: unimpaired, begin: onHost((*simulation).recycle)},
 		"fill-disk":     {args: 1, impact: unimpaired, begin: onServer((*pgmodel.Cluster).FillDisk, (*pgmodel.Cluster).FreeDisk)},
 		"readonly-disk": {args: 2, begin: (*simulation).readOnlyDisk},
+		"hang-disk":     {args: 1, begin: (*simulation).hangDisk},
 		"slow-disk":     {args: 2, begin: genericFault},
 
 		// Operator actions. The arguments of "schedule" are the target, the delay and the

@@ -67,6 +67,7 @@ type oracle struct {
 	taken       uint64               // the highest term in which a node became leader
 	handover    stored.FailoverState // the latest handover, which stays valid if the store then loses its record
 	promises    []promiseGiven
+	releases    []promiseGiven
 	fewReplicas map[string]bool   // see trackReplicas
 	zoned       bool              // see checkZones
 	confirmed   map[string]bool   // nodes that have confirmed maintenance mode

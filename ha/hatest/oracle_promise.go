@@ -20,6 +20,7 @@ type promiseGiven struct {
 	sent, given time.Duration
 	length      time.Duration
 	ended       bool // the member is released from its promise, because the term's primary has stopped
+	released    bool // the member has shortened its promises to length, and the term continues
 }
 
 // until returns the latest time at which a correct primary that relies only on this promise stops
@@ -28,8 +29,25 @@ func (p promiseGiven) until(drift float64) time.Duration {
 	return p.sent + time.Duration(float64(p.length)*(1-drift)/(1+drift))
 }
 
+// shorten applies a release to the promises that it covers. A later promise is not among them.
+func (p *promiseGiven) shorten(release promiseGiven) {
+	if p.by == release.by && p.term == release.term && p.given <= release.given && p.sent < release.sent {
+		p.length = min(p.length, release.given-p.sent+release.length)
+	}
+}
+
 // promised records a promise or its release.
 func (o *oracle) promised(p promiseGiven) {
+	if p.released {
+		o.releases = append(o.releases, p)
+		for i := range o.promises {
+			o.promises[i].shorten(p)
+		}
+		return
+	}
+	for _, release := range o.releases { // The reply can arrive after the release.
+		p.shorten(release)
+	}
 	now, drift := o.sim.world.Now(), o.sim.timing.MaxDrift
 	o.promises = slices.DeleteFunc(o.promises, func(old promiseGiven) bool {
 		return old.until(drift) <= now || p.ended && old.by == p.by && old.term == p.term

@@ -79,8 +79,13 @@ func (q *question) message(to string) *simworld.Message {
 		return other.serve
 	}
 	asks := fmt.Sprintf("asks %s for a promise of %s", to, q.ask.For)
-	if q.ask.Leaving != "" {
+	switch {
+	case q.ask.Leaving != "":
 		asks = "announces its exit to " + to
+	case q.ask.Compare:
+		asks = "asks whether " + to + " makes progress"
+	case q.ask.Release != nil:
+		asks = "releases " + to + " from its long promises"
 	}
 	return &simworld.Message{
 		To:     to,
@@ -89,7 +94,7 @@ func (q *question) message(to string) *simworld.Message {
 		Serves: func(a *simworld.Agent) bool { return serves(a) != nil },
 		Answer: func(a *simworld.Agent) { q.promise, q.err = serves(a)(a.Ctx, q.ask) },
 		Answered: func(m *simworld.Message) {
-			if q.ask.Ended && q.promise.Given {
+			if (q.ask.Ended || q.ask.Release != nil) && q.promise.Given {
 				q.tell(m) // the member is released even if the reply is lost
 			}
 		},
@@ -111,7 +116,7 @@ func (q *question) hear(m *simworld.Message, refused error) error {
 	q.heard = q.promise
 	w := q.asker.world
 	switch {
-	case q.err != nil || m.Over() || q.ask.Leaving != "":
+	case q.err != nil || m.Over() || q.ask.Leaving != "" || q.ask.Compare || q.ask.Release != nil:
 	case !q.promise.Given:
 		w.Reach(markPromiseRefused)
 	default:
@@ -128,7 +133,7 @@ func (q *question) tell(m *simworld.Message) {
 	for _, f := range q.asker.world.onPromise {
 		f(promiseGiven{
 			by: q.promise.Member, host: m.To, primary: q.asker.host.name, term: q.ask.Term,
-			sent: m.Sent, given: m.Given, length: q.ask.For, ended: q.ask.Ended,
+			sent: m.Sent, given: m.Given, length: q.ask.For, ended: q.ask.Ended, released: q.ask.Release != nil,
 		})
 	}
 }

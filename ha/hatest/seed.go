@@ -45,6 +45,7 @@ const (
 	streamSymptoms    randStream = "symptoms"
 	streamSavepoints  randStream = "savepoints"
 	streamLimits      randStream = "limits"
+	streamDiskFaults  randStream = "disk faults"
 	streamFeatures    randStream = "features"
 	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"

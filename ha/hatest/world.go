@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -241,8 +242,10 @@ type host struct {
 	failing      []string      // name prefixes of server operations that fail; see host.failure
 	// The numbers of "readonly-disk" incidents that affect the data and the agent's state.
 	readOnlyData, readOnlyState int
-	hanging                     []hang // server operations that hang
-	large                       largeServer
+	// diskHangs counts the active "hang-disk" incidents. The agent's goroutines read it.
+	diskHangs atomic.Int32
+	hanging   []hang // server operations that hang
+	large     largeServer
 	// maintenanceLost is true if the host was in maintenance mode when the store was replaced, and
 	// its guard has had no ordinary deadline since.
 	maintenanceLost bool

@@ -357,7 +357,7 @@ func (v View) leaves(m Member) string {
 	return ""
 }
 
-// allMembersDown reports whether no member with data is streaming or holds its lock. In sync mode,
+// allMembersDown reports whether every member with data is silent, or neither streams nor holds its lock. In sync mode,
 // another standby is then added immediately, so that commits do not have to wait for the removal
 // delay. A lost member's lock does not count, because its agent can keep running after replication
 // has failed.
@@ -365,14 +365,16 @@ func (v View) allMembersDown() bool {
 	return !slices.ContainsFunc(v.Recorded.Members, func(m Member) bool {
 		holdsLock := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })
 		lockCounts := holdsLock && !slices.Contains(v.Lost, m)
-		return hasData(m) && (lockCounts || Streams(v.Sync, m))
+		return hasData(m) && (lockCounts || Streams(v.Sync, m)) && !slices.Contains(v.Silent, m)
 	})
 }
 
 // surplus returns the least preferred streaming member if sync mode has more than one. A member
-// that is not streaming is never surplus: it either returns or is removed as lost.
+// that is silent or not streaming is never surplus: it either returns or is removed as lost.
 func (v View) surplus() (Member, bool) {
-	members := slices.DeleteFunc(slices.Clone(v.Recorded.Members), func(m Member) bool { return !Streams(v.Sync, m) })
+	members := slices.DeleteFunc(slices.Clone(v.Recorded.Members), func(m Member) bool {
+		return !Streams(v.Sync, m) || slices.Contains(v.Silent, m)
+	})
 	if v.Recorded.Mode != ModeSync || len(members) < 2 {
 		return Member{}, false
 	}

@@ -93,6 +93,8 @@ func (s *story) execute(verb string, args []string, rest string) error {
 	case "back":
 		v.Lost = nil
 		return s.execute("holds", args, "")
+	case "silent":
+		v.Silent = testMembers(args...)
 	case "frozen": // the walsender does not reload the setting
 		s.defined[args[0]] = v.Sync.Setting.String()
 	case "thawed":

@@ -27,6 +27,9 @@ type View struct {
 	// incarnation that a newer one has replaced need not be listed, because Next detects that
 	// itself.
 	Lost []Member
+	// Silent lists the recorded members that have stopped answering the primary. Their walsenders and locks
+	// can outlast a failed host by seconds. In sync mode, another standby is added at once.
+	Silent []Member
 	// InheritedLost is true if the standbys of Config.Inherited have been down for as long.
 	InheritedLost bool
 	// Removed lists the nodes that an operator has removed. Their members must be in Lost too.

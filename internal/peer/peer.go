@@ -49,6 +49,18 @@ type PromiseRequest struct {
 	// Leaving is the name of a node that is about to exit. That node sends the request, and both Primary
 	// and Member identify the primary. See Promise.Wait. Older releases reject such a request.
 	Leaving string `json:"leaving,omitempty"`
+	// Compare turns the request into a question from a primary that may be hung. Promise.Given then
+	// means that the member's own server makes progress, and that the member could vote. Older releases
+	// reject such a request.
+	Compare bool `json:"compare,omitempty"`
+	// Release, if not nil, asks the member to shorten its promises to For. The member does so only if the
+	// value is the Ticket of its latest longer promise. Older releases reject such a request.
+	Release *int64 `json:"release,omitempty"`
+}
+
+// IsForPromise reports whether the request asks for a promise, and is not one of the other messages.
+func (r PromiseRequest) IsForPromise() bool {
+	return !r.Ended && r.Leaving == "" && !r.Compare && r.Release == nil
 }
 
 // Promise is a member's response to a PromiseRequest.
@@ -59,4 +71,6 @@ type Promise struct {
 	// Wait answers PromiseRequest.Leaving. The node must repeat that request until Wait is false,
 	// because the primary may have to shut down first.
 	Wait bool `json:"wait,omitempty"`
+	// Ticket accompanies the refusal of a PromiseRequest.Release.
+	Ticket int64 `json:"ticket,omitempty"`
 }

@@ -269,7 +269,7 @@ func (k *Controller) Supports(feature pg.Feature) bool {
 	return slices.Contains([]pg.Feature{
 		pg.FeatureNoGuard, pg.FeatureSuspend, pg.FeatureProbe, pg.FeatureStoppedPosition,
 		pg.FeatureCheckStream, pg.FeatureRewindBeside,
-	}, feature)
+	}, feature) || feature == pg.FeatureProgress && !k.s.Witness
 }
 
 // Status implements pg.Controller.
@@ -460,6 +460,17 @@ func (k *Controller) SelfCheck(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("self-check of %s: %w", k.s.Name, err)
+	}
+	return nil
+}
+
+// CheckProgress implements pg.Controller. The model's disks never hang.
+func (k *Controller) CheckProgress(ctx context.Context) error {
+	if k.run.Effect(ctx, "look/progress") != nil {
+		return nil //nolint:nilerr // a check that did not run has found nothing
+	}
+	if locked(k.c, func() bool { return k.s.proc != nil && k.s.proc.unresponsive() }) {
+		return errors.New("the postmaster has been suspended by another program")
 	}
 	return nil
 }

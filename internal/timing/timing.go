@@ -41,6 +41,10 @@ type Timing struct {
 	// elect another node, without waiting for its lease to expire. A negative value disables fast
 	// failover. Zero selects DefaultSilence, or a quarter of the TTL if that is less.
 	Silence time.Duration
+	// Hang is how long the disk or the server of a primary may make no progress at all, while those of its
+	// members do, before another node takes over. It requires fast failover. With a negative value, only
+	// the failure of the self-check for a TTL ends a term.
+	Hang time.Duration
 	// MaxDrift is the tolerated error in the rate of a clock, as a fraction. With 0.01, every clock
 	// may run up to 1% too fast or too slow.
 	MaxDrift float64
@@ -56,6 +60,7 @@ const (
 	DefaultRemovalDelay    = 5 * time.Second
 	DefaultElectionTimeout = 10 * time.Second
 	DefaultSilence         = time.Second
+	DefaultHang            = 2 * time.Second
 	DefaultMaxDrift        = leasing.DefaultMaxDrift // 1 %
 )
 
@@ -72,6 +77,7 @@ func (t Timing) Defaults() Timing {
 	t.RemovalDelay = cmp.Or(t.RemovalDelay, DefaultRemovalDelay)
 	t.ElectionTimeout = cmp.Or(t.ElectionTimeout, DefaultElectionTimeout)
 	t.Silence = cmp.Or(t.Silence, min(DefaultSilence, t.TTL/4))
+	t.Hang = cmp.Or(t.Hang, DefaultHang)
 	return t
 }
 

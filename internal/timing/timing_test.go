@@ -14,7 +14,7 @@ func TestTimingDefaults(t *testing.T) {
 	require.Equal(t, timing.Timing{
 		TTL: 10 * time.Second, RenewEvery: 3 * time.Second, Margin: 2 * time.Second,
 		Observe: time.Second, Request: 2 * time.Second, RemovalDelay: 5 * time.Second,
-		ElectionTimeout: 10 * time.Second, Silence: time.Second, MaxDrift: 0.01,
+		ElectionTimeout: 10 * time.Second, Silence: time.Second, Hang: 2 * time.Second, MaxDrift: 0.01,
 	}, timing.Timing{}.Defaults())
 	require.NoError(t, timing.Timing{}.Defaults().Validate())
 	given := timing.Timing{TTL: 3 * time.Second, RenewEvery: time.Second, Margin: time.Second / 2}

@@ -65,6 +65,7 @@ type Controller struct {
 	// These observe the server.
 	archiveMonitor *archive.Monitor
 	selfChecks     *selfChecks
+	disks          []*diskProbe
 	observer       *observer
 	fitness        *fitness.Checker
 }
@@ -318,6 +319,7 @@ func (c *Controller) assembleDataChanges() {
 func (c *Controller) assembleObservers() {
 	c.archiveMonitor = archive.NewMonitor(c.archiver, c.sessions.connectFor)
 	c.selfChecks = &selfChecks{base: c.base, server: c.server, sessions: c.sessions}
+	c.disks = []*diskProbe{{base: c.base, dir: probeDir}, {base: c.base, dir: "pg_wal"}}
 	c.observer = &observer{
 		base:           c.base,
 		settings:       c.settings,

@@ -544,7 +544,7 @@ func (c *Controller) Supports(feature pg.Feature) bool {
 		return c.cfg.NoGuard
 	case pg.FeatureCatchUp:
 		return c.archiver.Settings().RestoreCommand != ""
-	case pg.FeatureSuspend, pg.FeatureProbe, pg.FeatureStoppedPosition, pg.FeatureCheckStream,
+	case pg.FeatureSuspend, pg.FeatureProbe, pg.FeatureProgress, pg.FeatureStoppedPosition, pg.FeatureCheckStream,
 		pg.FeatureRewindBeside, pg.FeatureCopyProgress, pg.FeatureAccess, pg.FeatureFitness:
 		return true
 	default:

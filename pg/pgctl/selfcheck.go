@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -27,9 +28,10 @@ type selfChecks struct {
 	lastXID uint64 // the transaction ID of the last write
 	pending pendingMarker
 
-	backend atomic.Int64 // the PID of the session that performed the last write
-	probing atomic.Bool  // probeDataDir is running
-	load    process.LoadMeter
+	backend   atomic.Int64 // the PID of the session that performed the last write
+	executing atomic.Bool  // that session is executing the write
+	probing   atomic.Bool  // probeDataDir is running
+	load      process.LoadMeter
 
 	// The following fields are protected by mu.
 	writing  *selfWrite  // the write of the current or a timed-out check
@@ -187,7 +189,9 @@ func (s *selfChecks) selfWrite() (*selfWrite, error) {
 // earlier have no other cheap way to wait for a WAL flush.
 func (s *selfChecks) write(p *probe) error {
 	s.backend.Store(int64(p.Conn.PID()))
+	s.executing.Store(true)
 	row, err := p.Row(s.lifetime, "SELECT txid_current(), pg_logical_emit_message(true, 'pghad', 'self-check')")
+	s.executing.Store(false)
 	if err != nil {
 		refusal, err := xidRefusal(s.lifetime, p.Session, err)
 		if err != nil {
@@ -249,24 +253,33 @@ func (s *selfChecks) lastRefusal(server *postmaster) string {
 
 // probeFile is written by each self-check, because WAL may be on a different disk than the data.
 // PostgreSQL's tools and backup programs skip names that begin with pgsql_tmp.
-const probeFile = "base/pgsql_tmp.pghad"
+const probeDir, probeFile = "base", "pgsql_tmp.pghad"
 
-// probeDataDir writes one byte to the data directory and flushes it. A full disk is not a failure
-// here; Status reports it.
+// probeDataDir verifies that the data directory can be written. A full disk is not a failure here;
+// Status reports it.
 func (s *selfChecks) probeDataDir() error {
 	s.probing.Store(true)
 	defer s.probing.Store(false)
-	path := s.dataPath(probeFile)
-	f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_DSYNC, 0) //nolint:gosec // in the configured directory
-	switch {
-	case errors.Is(err, os.ErrNotExist):
-		err = s.cfg.account.WriteFile(path, []byte{'\n'})
-	case err == nil:
-		_, err = f.Write([]byte{'\n'})
-		err = errors.Join(err, f.Close())
-	}
-	if err == nil || errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+	switch err := s.writeProbe(probeDir); {
+	case err == nil, errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
 		return nil
+	case errors.Is(err, os.ErrNotExist):
+		return fmt.Errorf("the files of the running server were deleted: %w: %w", pg.ErrNoData, err)
+	default:
+		return fmt.Errorf("could not write to the data directory: %w", err)
 	}
-	return fmt.Errorf("could not write to the data directory: %w", err)
+}
+
+// writeProbe writes one byte to a subdirectory of the data directory, and flushes it.
+func (b *base) writeProbe(dir string) error {
+	path := b.dataPath(filepath.Join(dir, probeFile))
+	f, err := os.OpenFile(path, os.O_WRONLY|syscall.O_NOFOLLOW|syscall.O_DSYNC, 0) //nolint:gosec // in the configured directory
+	if errors.Is(err, os.ErrNotExist) {
+		return b.cfg.account.WriteFile(path, []byte{'\n'})
+	}
+	if err != nil {
+		return err
+	}
+	_, err = f.Write([]byte{'\n'})
+	return errors.Join(err, f.Close())
 }

@@ -34,9 +34,9 @@ func (s *State) admit(v View, done Done, why string) Plan {
 		s.Admitted = true
 		return Plan{Action: OpenToClients, Why: why}
 	// If the wait drags on, also maintain the records, so that missing members can be replaced and
-	// returning nodes learn whether they may discard their data. A missing first replica can only be
-	// added in that way.
-	case v.StoreErr == "" && (v.lacksReplica() || v.Now.Sub(s.barrier.since) >= v.Timing.Observe):
+	// returning nodes learn whether they may discard their data. A missing first replica, or the
+	// successor of the only synchronous standby, can only be added in that way.
+	case v.StoreErr == "" && (v.lacksReplica() || v.lacksMembers() || v.Now.Sub(s.barrier.since) >= v.Timing.Observe):
 		return s.tryWrite(v, done, Plan{Action: Serve, Why: closed})
 	default:
 		return Plan{Action: Await, Why: closed}
@@ -78,6 +78,9 @@ func (v View) servesClients() bool { return v.Server.IsPrimary() && v.clientAcce
 func (v View) lacksReplica() bool {
 	return v.Quorum.WaitsForReplica(v.Relaxed) || v.Quorum.InMode(v.Mode).WaitsForReplica(v.Relaxed)
 }
+
+// lacksMembers reports whether too few of the recorded members are left to acknowledge a commit.
+func (v View) lacksMembers() bool { return len(v.Quorum.Members)-v.Down < v.Quorum.K }
 
 func syncView(server pg.Status) pg.SyncView {
 	return pg.SyncView{Setting: server.Sync, Flush: server.Flushed, Senders: server.Senders}

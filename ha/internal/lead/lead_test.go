@@ -40,7 +40,7 @@ func (n *node) step() []string {
 		plan := n.state.Step(n.view, done)
 		n.output = append(n.output, plan.String())
 		switch plan.Action {
-		case lead.RewriteQuorum, lead.Prepare, lead.RepairSetting, lead.TryWrite, lead.RequestSwitchover:
+		case lead.RewriteQuorum, lead.Prepare, lead.RepairSetting, lead.ReadFiles, lead.TryWrite, lead.RequestSwitchover:
 			done[plan.Action] = n.failures[plan.Action]
 		default:
 			return n.output

@@ -38,9 +38,12 @@ type Primary struct {
 	// next conclusion after the work of the goroutine that woke it.
 	AwaitTurn func(what string)
 
-	mu        sync.Mutex // guards the fields below
-	watched   Watched
-	suspicion Suspicion
+	mu          sync.Mutex // guards the fields below
+	watched     Watched
+	suspicion   Suspicion
+	ended       uint64                  // the last term whose primary has announced its end
+	interrupt   context.CancelCauseFunc // see UntilSuspected; may be nil
+	interruptIn uint64                  // the term for interrupt
 }
 
 // Watched describes the primary that a replica monitors.
@@ -52,8 +55,8 @@ type Watched struct {
 	// Doubted means that the primary reports stalled commits or that this node is not streaming. It
 	// is a reason to probe the primary, and not yet a suspicion.
 	Doubted bool
-	// Peers lists the other replicas. Voters is the number of votes that an election needs from
-	// them, in addition to this node's vote.
+	// Peers lists the other replicas. Voters is the number of them that this node needs in order to
+	// replace the primary.
 	Peers  []Target
 	Voters int
 }
@@ -88,7 +91,56 @@ func (p *Primary) SetTarget(watched Watched) {
 func (p *Primary) Suspicion() Suspicion {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.suspicion
+	return p.current()
+}
+
+// current is Suspicion for callers that hold mu.
+func (p *Primary) current() Suspicion {
+	s := p.suspicion
+	if p.ended == p.watched.Term {
+		s.Missing = p.ended
+	}
+	return s
+}
+
+// Ended records the announcement of a term's primary that its server no longer serves clients. That
+// needs no probe.
+func (p *Primary) Ended(term uint64) {
+	p.mu.Lock()
+	p.ended = term
+	p.mu.Unlock()
+	p.changed()
+}
+
+var errSuspected = errors.New("the primary is suspected to have failed")
+
+// UntilSuspected returns a context that is also canceled while this node suspects the primary of a term. A request
+// to that primary would otherwise keep the node from publishing its suspicion, and from voting. Only the
+// context of the latest call is canceled in this way.
+func (p *Primary) UntilSuspected(ctx context.Context, term uint64) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.interrupt = cancel
+	p.interruptIn = term
+	p.interruptIfSuspected()
+	return ctx, func() { cancel(nil) }
+}
+
+// interruptIfSuspected implements UntilSuspected. The caller holds mu.
+func (p *Primary) interruptIfSuspected() {
+	// A node without a running standby keeps its suspicion of an earlier term's primary.
+	if missing := p.current().Missing; missing != 0 && missing == p.interruptIn {
+		p.interrupt(errSuspected)
+	}
+}
+
+// changed reports a new conclusion.
+func (p *Primary) changed() {
+	p.mu.Lock()
+	p.interruptIfSuspected()
+	p.mu.Unlock()
+	p.OnChange()
 }
 
 // Heard records a heartbeat. It withdraws the suspicion (Suspicion.Missing) immediately, without
@@ -121,7 +173,7 @@ func (p *Primary) conclude(term uint64, s Suspicion) {
 	p.suspicion = s
 	p.mu.Unlock()
 	if s.Missing != before.Missing || s.Unreachable != before.Unreachable || !slices.Equal(s.Reaches, before.Reaches) {
-		p.OnChange()
+		p.changed()
 	}
 }
 

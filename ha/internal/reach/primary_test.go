@@ -141,3 +141,34 @@ func TestBlockedPortIsReportedDespiteHeartbeats(t *testing.T) {
 		require.Zero(t, n.after(2*n.Timing.Promise()))
 	})
 }
+
+func TestSuspicionInterruptsRequests(t *testing.T) {
+	t.Parallel()
+	monitor(t, false, func(t *testing.T, n *network) {
+		ctx, cancel := n.UntilSuspected(t.Context(), 7)
+		defer cancel()
+		n.set(false, "a")
+		n.after(n.Timing.Silence)
+		require.NoError(t, ctx.Err())
+		n.after(n.Timing.Silence)
+		require.ErrorIs(t, context.Cause(ctx), errSuspected)
+
+		later, cancel := n.UntilSuspected(t.Context(), 7)
+		defer cancel()
+		require.Error(t, later.Err())
+
+		toSuccessor, cancel := n.UntilSuspected(t.Context(), 8)
+		defer cancel()
+		require.NoError(t, toSuccessor.Err())
+	})
+}
+
+func TestEndedTermIsSuspectedAtOnce(t *testing.T) {
+	t.Parallel()
+	monitor(t, false, func(t *testing.T, n *network) {
+		n.Ended(6)
+		require.Zero(t, n.Suspicion().Missing)
+		n.Ended(7)
+		require.EqualValues(t, 7, n.Suspicion().Missing)
+	})
+}

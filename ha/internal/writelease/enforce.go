@@ -14,6 +14,9 @@ type Server struct {
 	Stop    func(cause error) error
 	Suspend func(ctx context.Context) error
 	Resume  func(ctx context.Context) error
+	// Disable precedes Stop after Abandon. The processes of a hung server may not exit, so it must keep
+	// them from serving clients in another way.
+	Disable func()
 }
 
 // Enforce keeps the server from serving without a valid write lease, independently of the node's
@@ -31,12 +34,16 @@ func (w *Lease) Enforce(ctx context.Context, server Server) error {
 		w.mu.Lock()
 		valid := w.valid()
 		suspended := w.suspended
+		abandoned := w.abandoned
 		w.mu.Unlock()
 		switch {
 		case w.HasLeft():
 			return nil
 		case left <= 0:
 			w.Notify() // the guard's deadline may be later
+			if abandoned {
+				server.Disable()
+			}
 			return server.Stop(err)
 		case valid <= 0 && !suspended:
 			w.suspend(ctx, server, left)

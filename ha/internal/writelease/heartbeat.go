@@ -17,11 +17,13 @@ import (
 // members for short promises not to vote. When those promises are about to expire, it revokes the
 // waiver (see Lease.Waive), so that the lock's lease counts again. It is safe for concurrent use.
 type Heartbeat struct {
-	Lease  *Lease
-	Peers  peer.Peers // if nil, no heartbeats are sent and the lease is never waived
-	Store  dcs.Store
-	Key    string       // the key of the quorum record
-	Hangs  func() error // returns an error if the node's loop is hung; heartbeats then stop
+	Lease *Lease
+	Peers peer.Peers // if nil, no heartbeats are sent and the lease is never waived
+	Store dcs.Store
+	Key   string       // the key of the quorum record
+	Hangs func() error // returns an error if the node's loop is hung; heartbeats then stop
+	// OnBeat, if not nil, is called with every heartbeat, and must not block. It saves the caller a timer.
+	OnBeat func()
 	Timing timing.Timing
 	Clock  clock.Clock
 }
@@ -32,18 +34,21 @@ func (k *Heartbeat) Enabled() bool { return k.Peers != nil && k.Timing.Promise()
 // Ask sends heartbeats, which are requests for short promises, until ctx is done. The heartbeats
 // tell the members that the primary is alive. Ask does not wait for a response before sending the
 // next heartbeat. When the promises are about to expire, it sends heartbeats more often, because
-// little time remains once a network interruption ends.
+// little time remains once a network interruption ends. It does the same at the start of a term, which
+// has no fast failover until the first promises arrive.
 //
 // Ask also wakes Watch shortly before the promises run low, so that Watch does not need a timer of
 // its own. Wakeups are the main cost of an idle process.
 func (k *Heartbeat) Ask(ctx context.Context, run func(func())) {
+	began := k.Clock.Now()
 	for k.Enabled() && ctx.Err() == nil {
 		// The network may only be slow. A late response still extends the promise, whereas a timeout
 		// closes the connection, and opening another takes several round trips.
 		pause := k.Timing.AskEvery()
 		timeout := max(k.Timing.Silence, 2*k.Timing.Request)
 		left, reclaimDue := k.Lease.ReclaimDue()
-		if reclaimDue && !k.Lease.Suspended() {
+		awaitsFirstPromises := k.Clock.Since(began) < 2*k.Timing.Promise() && !k.Lease.ValidWithoutLock()
+		if awaitsFirstPromises || reclaimDue && !k.Lease.Suspended() {
 			pause /= 4
 		}
 		k.Lease.noteLatency()
@@ -52,6 +57,9 @@ func (k *Heartbeat) Ask(ctx context.Context, run func(func())) {
 		}
 		if k.Hangs() == nil {
 			k.Lease.AskBriefly(ctx, k.Peers, timeout, run)
+		}
+		if k.OnBeat != nil {
+			k.OnBeat()
 		}
 		if timectx.Sleep(ctx, k.Clock, pause) != nil {
 			return
@@ -111,7 +119,7 @@ func (k *Heartbeat) Reclaim(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("could not revoke the lease waiver: %w", err)
 	}
-	k.Lease.Reclaimed()
+	k.Lease.Reclaimed(nonce)
 	return nil
 }
 
@@ -122,7 +130,7 @@ func (k *Heartbeat) NotifyEnded(ctx context.Context) {
 	}
 	ctx, cancel := timectx.With(ctx, k.Clock, k.Timing.AskEvery(), "notifying the members that the term has ended")
 	defer cancel()
-	k.Lease.notifyEnded(ctx, k.Peers)
+	k.Lease.broadcast(ctx, k.Peers, func(q *peer.PromiseRequest) { q.Ended = true })
 }
 
 // MayWaive reports whether the lease may be waived. It returns false for a while after a

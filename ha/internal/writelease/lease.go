@@ -38,8 +38,12 @@ type Lease struct {
 	request peer.PromiseRequest // the template for promise requests, without Member
 	// claims lists the quorum records that may be in effect. There is more than one while a write
 	// has an unknown outcome.
-	claims      []quorum.Config
-	promises    map[quorum.Member]promised
+	claims   []quorum.Config
+	promises map[quorum.Member]promised // from heartbeats
+	long     longPromises
+	// unanswered is, for each member that has answered in this term, when the first heartbeat after its
+	// last answer was sent. It is zero if none has been.
+	unanswered  map[quorum.Member]time.Time
 	peers       []peer.Peer
 	healthy     bool // the server was healthy at the last observation
 	maintenance bool
@@ -48,6 +52,7 @@ type Lease struct {
 	suspendedAt leasing.Instant
 	unlimited   bool  // the guard has received an unlimited deadline
 	ended       error // why the write lease ended; never reset
+	abandoned   bool  // Abandon has ended it
 	left        bool  // the term is over and no longer controls the server
 	// kept is the write lease that remained when the term ended with the server still running. The
 	// guard enforces this deadline, and may receive it only after the term has ended.
@@ -78,6 +83,8 @@ func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request
 		moved:      make(chan struct{}, 1),
 		reclaimDue: make(chan struct{}, 1),
 		promises:   map[quorum.Member]promised{},
+		long:       longPromises{by: map[quorum.Member]promised{}},
+		unanswered: map[quorum.Member]time.Time{},
 		brief:      brief,
 	}
 	w.Renewed(lease, recorded, request)
@@ -90,6 +97,7 @@ func (w *Lease) Renewed(lease *lock.Lease, recorded quorum.Config, request peer.
 	w.mu.Lock()
 	if request.Term != w.request.Term {
 		clear(w.promises)
+		clear(w.long.by)
 	}
 	w.lease = lease
 	w.request = request
@@ -195,9 +203,7 @@ func (w *Lease) byPromises() (left time.Duration, alone bool) {
 		alone = false
 		var lefts []time.Duration
 		for _, m := range claim.Members {
-			if p, ok := w.promises[m]; ok {
-				lefts = append(lefts, p.window-w.clocks.Since(p.sent))
-			}
+			lefts = append(lefts, max(w.remaining(w.promises[m]), w.remaining(w.long.by[m])))
 		}
 		if len(lefts) < needed {
 			return 0, false
@@ -205,7 +211,22 @@ func (w *Lease) byPromises() (left time.Duration, alone bool) {
 		slices.SortFunc(lefts, func(a, b time.Duration) int { return cmp.Compare(b, a) })
 		least = min(least, lefts[needed-1])
 	}
-	return max(least, 0), alone
+	return least, alone
+}
+
+// remaining returns the time for which a promise is still valid. It is zero for the zero value.
+func (w *Lease) remaining(p promised) time.Duration {
+	if p.window == 0 {
+		return 0
+	}
+	return max(p.window-w.clocks.Since(p.sent), 0)
+}
+
+// Lock returns the current lease of the leader lock.
+func (w *Lease) Lock() *lock.Lease {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.lease
 }
 
 // LeaseLeft returns the remaining time of the lock's lease.
@@ -228,6 +249,15 @@ func (w *Lease) ValidWithoutLock() bool {
 func (w *Lease) Leave(cause error) {
 	w.mu.Lock()
 	w.left = true
+	w.end(cause)
+	w.mu.Unlock()
+	w.Notify()
+}
+
+// Abandon ends the write lease before it expires, so that Enforce disables the server.
+func (w *Lease) Abandon(cause error) {
+	w.mu.Lock()
+	w.abandoned = w.abandoned || w.ended == nil
 	w.end(cause)
 	w.mu.Unlock()
 	w.Notify()
@@ -318,6 +348,7 @@ func (w *Lease) Ask(ctx context.Context, peers peer.Peers) {
 func (w *Lease) AskBriefly(ctx context.Context, peers peer.Peers, timeout time.Duration, run func(func())) {
 	for _, q := range w.requests(true) {
 		q.ask.For = w.brief
+		w.noteHeartbeat(q.ask.Member)
 		run(func() {
 			ctx, cancel := timectx.With(ctx, w.clocks.Clock, timeout, "asking "+q.peer.Name+" for a heartbeat promise")
 			defer cancel()
@@ -342,30 +373,40 @@ func (w *Lease) ask(ctx context.Context, peers peer.Peers, q peerRequest, window
 		w.log.DebugContext(ctx, "promise request failed", "member", m.String(), "error", err)
 		return false
 	}
+	w.noteAnswer(m)
 	if !promise.Given || promise.Member != m {
 		w.log.DebugContext(ctx, "promise refused", "member", m.String(), "why", promise.Why)
 		return false
 	}
-	return w.count(q.ask.Term, m, promised{sent: sent, window: window})
+	return w.count(q, promised{sent: sent, window: window})
 }
 
-func (w *Lease) count(term uint64, m quorum.Member, p promised) (longer bool) {
+func (w *Lease) count(q peerRequest, p promised) (longer bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	left := p.window - w.clocks.Since(p.sent)
-	if term != w.request.Term {
-		return false // A new term invalidates all earlier promises.
+	m := q.ask.Member
+	isLong := q.ask.For > w.brief
+	promises := w.promises
+	if isLong {
+		promises = w.long.by
 	}
-	if before, ok := w.promises[m]; ok && before.window-w.clocks.Since(before.sent) >= left {
+	switch {
+	case q.ask.Term != w.request.Term:
+		return false // A new term invalidates all earlier promises.
+	case isLong && q.releases != w.long.releases:
+		return false // The member may have been released from this promise while it was in transit.
+	case w.remaining(promises[m]) >= w.remaining(p):
 		return false
 	}
-	w.promises[m] = p
-	return true
+	longer = w.remaining(p) > max(w.remaining(w.promises[m]), w.remaining(w.long.by[m]))
+	promises[m] = p
+	return longer
 }
 
 type peerRequest struct {
-	peer peer.Peer
-	ask  peer.PromiseRequest
+	peer     peer.Peer
+	ask      peer.PromiseRequest
+	releases int // see longPromises
 }
 
 // requests returns the promise requests to send. A primary that is not serving clients sends none,
@@ -404,7 +445,7 @@ func (w *Lease) toMembers() []peerRequest {
 		if i := slices.IndexFunc(w.peers, func(p peer.Peer) bool { return p.Name == m.Node }); i >= 0 {
 			ask := w.request
 			ask.Member = m
-			requests = append(requests, peerRequest{peer: w.peers[i], ask: ask})
+			requests = append(requests, peerRequest{peer: w.peers[i], ask: ask, releases: w.long.releases})
 		}
 	}
 	return requests

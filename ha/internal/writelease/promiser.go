@@ -37,9 +37,11 @@ type Promiser struct {
 
 // given is the expiry of the promises to one term.
 type given struct {
-	term  uint64
-	nonce string
-	until time.Time
+	primary quorum.Member
+	term    uint64
+	nonce   string
+	until   time.Time
+	last    map[time.Duration]time.Time // when a promise of each length was last given
 }
 
 // NewPromiser returns a Promiser. The longest argument is the maximum length of a promise. The
@@ -143,7 +145,9 @@ func (p *Promiser) Promise(ask peer.PromiseRequest) peer.Promise {
 		p.given.until = time.Time{}
 		p.ask()
 		return peer.Promise{Given: true, Member: p.self}
-	case ask.Ended:
+	case ask.Release != nil && ask.Member == p.self && promisedThisTerm:
+		return p.shorten(ask.For, *ask.Release)
+	case ask.Ended, ask.Release != nil:
 		return no("this node has given no promise for term %d", ask.Term)
 	case p.term == 0:
 		return no("%s", p.why)
@@ -166,13 +170,36 @@ func (p *Promiser) Promise(ask peer.PromiseRequest) peer.Promise {
 		return no("not ready yet; try again")
 	}
 	if !promisedThisTerm {
-		if p.given.until.After(p.before) {
+		// A primary that has started a later term no longer relies on the promises to its earlier one.
+		superseded := ask.Primary == p.given.primary && ask.Term > p.given.term
+		if !superseded && p.given.until.After(p.before) {
 			p.before = p.given.until
 		}
-		p.given = given{term: ask.Term, nonce: ask.Nonce}
+		p.given = given{primary: ask.Primary, term: ask.Term, nonce: ask.Nonce, last: map[time.Duration]time.Time{}}
 	}
+	p.given.last[ask.For] = now
 	if until := now.Add(ask.For); until.After(p.given.until) {
 		p.given.until = until
+	}
+	return peer.Promise{Given: true, Member: p.self}
+}
+
+// shorten makes the promises expire within the given time, if the ticket is that of the latest promise
+// that is longer. The caller holds mu.
+func (p *Promiser) shorten(to time.Duration, ticket int64) peer.Promise {
+	var latest time.Time
+	for length, at := range p.given.last {
+		if length > to && at.After(latest) {
+			latest = at
+		}
+	}
+	current := latest.UnixNano()
+	// The request may have been delayed, and the primary may rely on a promise that it has got since.
+	if ticket != current {
+		return peer.Promise{Member: p.self, Why: "the ticket is outdated", Ticket: current}
+	}
+	if limit := p.clock.Now().Add(to); limit.Before(p.given.until) {
+		p.given.until = limit
 	}
 	return peer.Promise{Given: true, Member: p.self}
 }

@@ -1,15 +1,12 @@
 package writelease
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"sync"
 	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
-	"github.com/pghad/pghad/internal/peer"
 )
 
 // ErrWaived indicates that the lock's lease does not count because the leader has waived it.
@@ -63,14 +60,24 @@ func (w *Lease) canRelyOnPromises() bool {
 }
 
 // Reclaimed makes the lock's lease count again. The caller has written a record without the waiver,
-// and no earlier write can still be applied.
-func (w *Lease) Reclaimed() {
+// and no earlier write can still be applied. The nonce is the one that RequestReclaim returned.
+func (w *Lease) Reclaimed(nonce string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.waiver.on {
+	// Two revocations can run at once. The response to the slower one may arrive after the next waiver,
+	// which is then still in the store.
+	if w.waiver.on && w.waiver.nonce == nonce {
 		w.waiver = waiver{ended: w.clocks.Clock.Now()}
 		signal(w.wake) // a suspended server may resume
 	}
+}
+
+// SkipPause permits the next waiver at once. The caller has revoked the last one for a change of the
+// quorum, and not because of a problem that may persist.
+func (w *Lease) SkipPause() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.waiver.ended = time.Time{}
 }
 
 // RequestReclaim marks the waiver for revocation, which is then retried until it succeeds. It
@@ -115,8 +122,8 @@ func (w *Lease) noteLatency() {
 	}
 }
 
-// LeaderLock returns the leader's permission to change the quorum. It is invalid while the lease is
-// waived, because the changed quorum could require promises that no member has given.
+// LeaderLock returns the leader's permission to change the quorum. Its Check returns ErrWaived while
+// the lock is held but its lease is waived. Only a change that needs no further promises is then allowed.
 func (w *Lease) LeaderLock() *LeaderLock { return &LeaderLock{w} }
 
 // LeaderLock implements ha.LeaderLock.
@@ -133,25 +140,8 @@ func (r *LeaderLock) Guard() dcs.Guard {
 func (r *LeaderLock) Check() error {
 	r.owner.mu.Lock()
 	defer r.owner.mu.Unlock()
-	if r.owner.waiver.on {
-		return ErrWaived
+	if err := r.owner.lease.Check(); err != nil || !r.owner.waiver.on {
+		return err
 	}
-	return r.owner.lease.Check()
-}
-
-func (w *Lease) notifyEnded(ctx context.Context, peers peer.Peers) {
-	w.mu.Lock()
-	requests := w.toMembers()
-	w.mu.Unlock()
-	var wait sync.WaitGroup
-	for _, q := range requests {
-		q.ask.For = 1
-		q.ask.Ended = true
-		wait.Go(func() {
-			if _, err := peers.AskPromise(ctx, q.peer, q.ask); err != nil {
-				w.log.DebugContext(ctx, "could not notify a member that the term has ended", "member", q.ask.Member.String(), "error", err)
-			}
-		})
-	}
-	wait.Wait()
+	return ErrWaived
 }

@@ -317,7 +317,7 @@ func TestPromiserIsFreedOfOneTermOnly(t *testing.T) {
 	require.Equal(t, 10*time.Second, p.Bound())
 
 	p.Allow(testMember("b"), 8, "x")
-	require.True(t, p.Promise(request(func(r *peer.PromiseRequest) { r.Term, r.For = 8, time.Second })).Given)
+	require.True(t, p.Promise(request(func(r *peer.PromiseRequest) { r.Term, r.Primary, r.For = 8, testMember("c"), time.Second })).Given)
 	require.False(t, p.Promise(ended(7)).Given, "the notification is late")
 	require.True(t, p.Promise(ended(8)).Given)
 	require.Equal(t, 10*time.Second, p.Bound(), "the promise to term 7 remains in effect")
@@ -381,7 +381,7 @@ func TestLeaseDoesNotCountWhileItIsWaived(t *testing.T) {
 		time.Sleep(left / 2)
 		_, now = w.ReclaimDue()
 		require.True(t, now, "the waiver must now be revoked")
-		w.Reclaimed()
+		w.Reclaimed("nonce")
 		require.NoError(t, w.LeaderLock().Check())
 		time.Sleep(left)
 		require.NoError(t, w.Check(), "the lease counts again")
@@ -431,7 +431,7 @@ func TestServerIsSuspendedWhenPromisesExpire(t *testing.T) {
 		want string
 	}{
 		"new promises":          {heartbeat, "resume"},
-		"the waiver is revoked": {func(_ *testing.T, w *Lease) { w.Reclaimed() }, "resume"},
+		"the waiver is revoked": {func(_ *testing.T, w *Lease) { w.Reclaimed("nonce") }, "resume"},
 		"new promises after the lease has ended": {func(t *testing.T, w *Lease) {
 			loseLease(t, w)
 			w.Seen(false, false, nil) // a suspended server does not respond

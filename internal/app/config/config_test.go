@@ -66,6 +66,7 @@ func TestDefaults(t *testing.T) {
 	require.Equal(t, config.Timing{
 		TTL: 10 * time.Second, Renew: 3 * time.Second, Margin: 2 * time.Second, Observe: time.Second,
 		Request: 2 * time.Second, RemovalDelay: 5 * time.Second, ElectionTimeout: 10 * time.Second, Silence: time.Second,
+		Hang: 2 * time.Second,
 	}, cfg.Timing)
 	require.Equal(t, "quorum", cfg.Mode)
 	require.True(t, cfg.Strict)

@@ -652,6 +652,11 @@ func timingKeys() []Key {
 			field: func(c *Config) any { return &c.Timing.Silence },
 			Doc:   "how long the primary may be unreachable before the other nodes elect a new one without waiting for timing.ttl; limited to a quarter of timing.ttl; 0s disables fast failover",
 		},
+		{
+			Name: "timing.hang", scope: bundled, Cluster: true, Default: "2s", zeroDisables: true,
+			field: func(c *Config) any { return &c.Timing.Hang },
+			Doc:   "how long the primary's disk or server may make no progress at all, while those of the replicas do, before another node takes over; 0s waits for timing.ttl instead",
+		},
 	}
 }
 

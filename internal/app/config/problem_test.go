@@ -108,7 +108,7 @@ func TestProblems(t *testing.T) {
 		{"list in a list", replace("[http://127.0.0.1:2379]", "[[a]]"), nil, "FILE:4:14: dcs.endpoints: found a list in element 1, but expected a single value"},
 		{"unquoted colon", replace("[http://127.0.0.1:2379]", "[{a: b}]"), nil, "FILE:4:14: dcs.endpoints: found a map in element 1, but expected a single value; quote values that contain a colon"},
 		{"list in a map", minimal + "  parameters: {a: [b]}\n", nil, "FILE:9:16: postgres.parameters: found a list in entry a, but expected a single value"},
-		{"scalar instead of a section", minimal + "timing: fast\n", nil, "FILE:9:9: timing: found a single value, but expected a section with the keys ttl, renew, margin, observe, request, removal_delay, election_timeout, silence"},
+		{"scalar instead of a section", minimal + "timing: fast\n", nil, "FILE:9:9: timing: found a single value, but expected a section with the keys ttl, renew, margin, observe, request, removal_delay, election_timeout, silence, hang"},
 		{"no value", replace("node: a", "node:"), nil, "FILE:2:1: node: has no value; add one or remove the key"},
 		{"missing", replace("node: a\n", ""), nil, "FILE: node: is required (name of this node, which must be unique in the cluster); set it in the file, or set PGHAD_NODE"},
 		{"twice", minimal + "node: b\n", nil, "FILE:9:1: node: is set twice; remove one of the values"},

@@ -19,6 +19,7 @@ type Timing struct {
 	RemovalDelay    time.Duration
 	ElectionTimeout time.Duration
 	Silence         time.Duration
+	Hang            time.Duration
 }
 
 // HA converts t to an [ha.Timing]. The maximum clock drift is not configurable and keeps its
@@ -37,6 +38,7 @@ func (t Timing) HA() ha.Timing {
 		RemovalDelay:    t.RemovalDelay,
 		ElectionTimeout: t.ElectionTimeout,
 		Silence:         silence,
+		Hang:            cmp.Or(t.Hang, -1),
 	}.Defaults()
 }
 

@@ -45,7 +45,7 @@ func (w *heartbeatWatch) observe(cfg *api.HandlerConfig) error {
 func (w *heartbeatWatch) Promise(ctx context.Context, ask ha.PromiseRequest) (ha.Promise, error) {
 	promise, err := w.Promiser.Promise(ctx, ask)
 	// The longer promises of a store outage are not requested at a fixed rate.
-	if isHeartbeat := !ask.Ended && ask.For < w.ttl/2; isHeartbeat && promise.Given {
+	if isHeartbeat := ask.IsForPromise() && ask.For < w.ttl/2; isHeartbeat && promise.Given {
 		w.note(ask)
 	}
 	return promise, err

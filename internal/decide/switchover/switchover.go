@@ -191,6 +191,8 @@ type View struct {
 	Now     time.Time     // the leader's wall clock
 	Elapsed time.Duration // time since this node first saw the phase, or since it became due
 	Prepare time.Duration // the timeout for preparing
+	// AwaitFastFailover is how long the target may delay the result, or zero if it has nothing to wait for.
+	AwaitFastFailover time.Duration
 }
 
 func (v View) wasAcceptedInAnotherTerm() bool { return v.Accepted != v.Term }
@@ -236,6 +238,9 @@ func Decide(v View) Plan {
 		return Plan{Action: Fail, Why: v.RecordsProblem}
 	case v.Phase == Scheduled:
 		return decideScheduled(v)
+	// The requester may go on to other work, during which the failure of this host should not cost a TTL.
+	case v.Phase == Committed && v.TargetTerm == v.Term && v.Elapsed < v.AwaitFastFailover:
+		return Plan{Action: Wait, Target: v.Self, Why: "waiting for fast failover to become available"}
 	// This leader is the target, so the switchover has succeeded. The cases below would report it
 	// to the waiting client as failed.
 	case v.Phase == Committed && v.TargetTerm == v.Term:

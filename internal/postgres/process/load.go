@@ -1,6 +1,7 @@
 package process
 
 import (
+	"errors"
 	"runtime"
 	"sync"
 
@@ -41,4 +42,25 @@ func (m *LoadMeter) Overloaded(postmaster int) bool {
 		}
 	}
 	return !stuck && runnable > cpus
+}
+
+// Hung returns an error if a server is not working at this instant although it has work to do. The
+// hasStatement argument is true if the caller is waiting for a statement that takes no locks.
+func Hung(postmaster int, hasStatement bool) error {
+	busy := false
+	visible := false
+	for _, p := range procfs.All() {
+		if p.PID == postmaster && (p.State == 'T' || p.State == 't') {
+			return errors.New("the postmaster has been suspended by another program")
+		}
+		if p.PID == postmaster || p.Parent == postmaster {
+			visible = true
+			// A process that waits for the CPU or for a disk is slow at worst.
+			busy = busy || p.State == 'R' || p.State == 'D'
+		}
+	}
+	if hasStatement && visible && !busy {
+		return errors.New("a statement is waiting, but no process of the server is active")
+	}
+	return nil
 }

@@ -34,7 +34,8 @@ type Host struct {
 	Attached Attached
 
 	// SlowDisk is the maximum extra latency of a disk write.
-	SlowDisk time.Duration
+	SlowDisk       time.Duration
+	DiskHangsUntil time.Duration // no flush ends before this time of the world
 
 	world  *World
 	clock  *Clock

@@ -190,8 +190,9 @@ func (h *Host) Expire() func() {
 
 // OnDisk returns the extra latency of an action that writes to the host's disk.
 func (h *Host) OnDisk(action string, id ID) time.Duration {
-	if h.SlowDisk == 0 || !strings.Contains(action, "flush") {
+	hangs := max(h.DiskHangsUntil-h.world.Now(), 0)
+	if h.SlowDisk+hangs == 0 || !strings.Contains(action, "flush") {
 		return 0
 	}
-	return h.world.Durations.Of("slow disk", id).Between(0, h.SlowDisk)
+	return hangs + h.world.Durations.Of("slow disk", id).Between(0, h.SlowDisk)
 }

@@ -1,0 +1,34 @@
+package hatest
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// drawDiskFaults adds faults that the leader may answer without waiting for a TTL to one plan in four. Each
+// begins shortly before or after another incident.
+func drawDiskFaults(p *Plan, r *rand.Rand) {
+	if r.IntN(4) > 0 || len(p.Incidents) == 0 || len(p.Core)+len(p.Expect) > 0 {
+		return
+	}
+	for range 1 + r.IntN(3) {
+		offset := logUniform(r, 100*time.Millisecond, 10*time.Second)
+		if pick(r, true, false) {
+			offset = -offset
+		}
+		at := max(warmUp, pick(r, p.Incidents...).At+offset).Round(time.Millisecond)
+		lasts := logUniform(r, time.Second, 40*time.Second).Round(time.Millisecond)
+		switch r.IntN(5) {
+		case 0:
+			p.Incidents = append(p.Incidents, Incident{At: at, Verb: "terminate", Args: []string{target(p, r)}})
+		case 1:
+			p.Incidents = append(p.Incidents, Incident{At: at, Verb: "fail", Args: []string{"leader", "data-disk"}, For: lasts})
+		case 2: // the hosts share their storage
+			for _, node := range p.nodeNames() {
+				p.Incidents = append(p.Incidents, Incident{At: at, Verb: "hang-disk", Args: []string{node}, For: lasts})
+			}
+		default:
+			p.Incidents = append(p.Incidents, Incident{At: at, Verb: "hang-disk", Args: []string{target(p, r)}, For: lasts})
+		}
+	}
+}
