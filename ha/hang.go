@@ -34,8 +34,8 @@ func (d *hangDetector) isOverdue(now time.Time) bool {
 	return due != nil && now.After(*due)
 }
 
-// armHangDetector tells the detector whether the leader may give up its role, and when its server last
-// passed a self-check.
+// armHangDetector sets the time at which the self-check becomes overdue. It disables the detector if the
+// leader must keep its role.
 func (l *leader) armHangDetector(mayHandOver bool) {
 	term := l.activeTerm
 	var due *time.Time

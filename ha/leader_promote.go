@@ -176,7 +176,7 @@ func (l *leader) noteOutage(v observation) {
 	}
 }
 
-// primaryIsAvailable reports whether a primary accepts connections, as far as this node can tell.
+// primaryIsAvailable reports whether the observation shows a primary that accepts connections.
 func (l *leader) primaryIsAvailable(v observation) bool {
 	if l.active() {
 		return v.server.IsPrimary() && v.server.GateOpen

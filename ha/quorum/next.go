@@ -365,7 +365,8 @@ func (v View) allMembersDown() bool {
 	return !slices.ContainsFunc(v.Recorded.Members, func(m Member) bool {
 		holdsLock := slices.ContainsFunc(v.Candidates, func(c Candidate) bool { return c.Member == m })
 		lockCounts := holdsLock && !slices.Contains(v.Lost, m)
-		return hasData(m) && (lockCounts || Streams(v.Sync, m)) && !slices.Contains(v.Silent, m)
+		isPresent := lockCounts || Streams(v.Sync, m)
+		return hasData(m) && isPresent && !slices.Contains(v.Silent, m)
 	})
 }
 

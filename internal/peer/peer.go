@@ -60,7 +60,8 @@ type PromiseRequest struct {
 
 // IsForPromise reports whether the request asks for a promise, and is not one of the other messages.
 func (r PromiseRequest) IsForPromise() bool {
-	return !r.Ended && r.Leaving == "" && !r.Compare && r.Release == nil
+	isNotice := r.Ended || r.Leaving != "" || r.Release != nil
+	return !isNotice && !r.Compare
 }
 
 // Promise is a member's response to a PromiseRequest.

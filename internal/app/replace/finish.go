@@ -25,7 +25,7 @@ type FinishRequest struct {
 	EmbeddedStore bool
 }
 
-// Finish tells every node to delete the data that it retains from before an upgrade or restore.
+// Finish requests that every node delete the data that it retains from before an upgrade or restore.
 func Finish(ctx context.Context, s *task.Session, o *operation.Client, request FinishRequest) error {
 	records, err := awaitReplacement(ctx, s, request.EmbeddedStore)
 	if err != nil {

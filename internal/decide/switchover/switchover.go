@@ -238,7 +238,7 @@ func Decide(v View) Plan {
 		return Plan{Action: Fail, Why: v.RecordsProblem}
 	case v.Phase == Scheduled:
 		return decideScheduled(v)
-	// The requester may go on to other work, during which the failure of this host should not cost a TTL.
+	// The result waits for fast failover. Without it, a failure of this host would cost a whole TTL.
 	case v.Phase == Committed && v.TargetTerm == v.Term && v.Elapsed < v.AwaitFastFailover:
 		return Plan{Action: Wait, Target: v.Self, Why: "waiting for fast failover to become available"}
 	// This leader is the target, so the switchover has succeeded. The cases below would report it
