@@ -57,7 +57,7 @@ func (s *simulation) recovers(healthy func() bool) bool {
 		reason, resolve := s.blocked()
 		intervenes := reason != "" && reason == previous && len(resolved) < maxInterventions
 		// A lease that cannot outlast a lost renewal is not stable on a lossy network (see
-		// docs/failover-details.md), and its expiry could undo an intervention. Any other lease can
+		// docs/failover.md), and its expiry could undo an intervention. Any other lease can
 		// expire too, because an object store sends one request of each kind at a time, so that a lost
 		// one delays those behind it. Packet loss therefore also stops when an intervention is repeated.
 		if !s.plan.retriesRenewals() && (intervenes || left < s.recoveryTimeout()/2) || intervenes && slices.Contains(resolved, reason) {
