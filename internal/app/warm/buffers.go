@@ -114,16 +114,22 @@ type bufferList struct {
 
 // createLoadFunctions creates loadFunction in the named databases. It logs only the first of a series of
 // failures, and the other databases can still be warmed. The caller must hold w.list.mu.
-func (w *Warmer) createLoadFunctions(ctx context.Context, names map[uint64]string) {
+func (w *Warmer) createLoadFunctions(ctx context.Context, names map[uint64]string) error {
 	failed := map[string]bool{}
 	for _, name := range names {
 		err := loadFunction.create(ctx, w.Server, name)
+		// A replica cancels its request when a switchover begins, and asks again. The list must not be
+		// kept then, or that replica could load nothing until the next one.
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		failed[name] = err != nil
 		if failed[name] && !w.list.failed[name] {
 			w.Logger.WarnContext(ctx, "could not create the function that warms the replicas", "database", name, "error", err)
 		}
 	}
 	w.list.failed = failed
+	return nil
 }
 
 // refreshList computes the primary's list, and creates the functions with which the replicas load it.
@@ -144,7 +150,9 @@ func (w *Warmer) refreshList(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	w.createLoadFunctions(ctx, names)
+	if err := w.createLoadFunctions(ctx, names); err != nil {
+		return err
+	}
 	w.list.chunks = chunks
 	w.list.expires = started.Add(intervalFor(count(chunks)))
 	return nil

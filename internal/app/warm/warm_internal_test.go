@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"testing"
 	"time"
 
@@ -70,6 +71,32 @@ func TestBuffersStopsAfterAFailedList(t *testing.T) {
 	_, err := w.Buffers(t.Context(), 0)
 	require.ErrorIs(t, err, refused)
 	require.Equal(t, 2, sessions)
+}
+
+func TestCanceledListIsNotKept(t *testing.T) {
+	t.Parallel()
+	_, server, query := startServer(t)
+	query("CREATE TABLE hot AS SELECT 1 AS id")
+	first, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	w := &Warmer{
+		Server: func(ctx context.Context, database string) (*pgconn.PgConn, error) {
+			if database != "" { // Only the creation of the loading function names a database.
+				cancel()
+			}
+			return server(ctx, database)
+		},
+		Status: func() ha.NodeStatus {
+			return ha.NodeStatus{Server: pg.Status{Health: pg.HealthAlive, Role: pg.RolePrimary}}
+		},
+		Settings: func() (on, onDemand bool) { return true, false },
+		Logger:   slog.New(slog.DiscardHandler),
+	}
+	_, err := w.Buffers(first, 0)
+	require.ErrorIs(t, err, context.Canceled)
+	_, err = w.Buffers(t.Context(), 0)
+	require.NoError(t, err)
+	require.Equal(t, [][]string{{"t"}}, query("SELECT to_regproc('pg_toast.pghad_prewarm') IS NOT NULL"))
 }
 
 func TestLoadSkipsChangedRelations(t *testing.T) {
