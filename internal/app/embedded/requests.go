@@ -2,15 +2,19 @@ package embedded
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync/atomic"
+	"time"
 
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/server/v3/embed"
 	"go.etcd.io/etcd/server/v3/etcdserver"
 	"google.golang.org/grpc"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 // startEtcd starts a server that refuses requests once it is stopping or has been removed.
@@ -39,9 +43,46 @@ type requestGate struct {
 
 func (g *requestGate) unary(ctx context.Context, request any, _ *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (response any, err error) {
 	err = g.pass(func() error {
-		response, err = handle(ctx, request)
+		if server := g.server.Load(); server != nil && isWrite(request) {
+			response, err = untilLeaderChange(ctx, server.LeaderChangedNotify(), request, handle)
+		} else {
+			response, err = handle(ctx, request)
+		}
 		return err
 	})
+	return response, err
+}
+
+func isWrite(request any) bool {
+	switch request.(type) {
+	case *etcdserverpb.TxnRequest, *etcdserverpb.LeaseGrantRequest, *etcdserverpb.LeaseRevokeRequest:
+		return true
+	default:
+		return false
+	}
+}
+
+// inheritedWrites is how long a new leader gets to commit the writes that it has from the previous one.
+const inheritedWrites = 150 * time.Millisecond
+
+// untilLeaderChange runs a write, but reports an unknown outcome soon after a change of the leader. A
+// write that was forwarded to a dead leader is lost, and etcd would let the client wait for its timeout.
+// That client may be a replica that must report the same host's failure.
+func untilLeaderChange(ctx context.Context, changed <-chan struct{}, request any, handle grpc.UnaryHandler) (any, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		select {
+		case <-changed:
+			_ = timectx.Pause(ctx, inheritedWrites) // ends early if the write has finished
+			cancel(rpctypes.ErrGRPCTimeoutDueToLeaderFail)
+		case <-ctx.Done():
+		}
+	}()
+	response, err := handle(ctx, request)
+	if cause := context.Cause(ctx); err != nil && errors.Is(cause, rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
+		return nil, cause
+	}
 	return response, err
 }
 
