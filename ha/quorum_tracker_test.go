@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/memory"
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/ha/internal/writelease"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/stored"
@@ -639,6 +640,35 @@ func TestQuorumTrackerKeepsAnInheritedSetting(t *testing.T) {
 				time.Sleep(timing.DefaultRemovalDelay)
 				require.Equal(t, relaxed, r.runUntilIdle().InForce.Empty())
 			})
+		})
+	}
+}
+
+// TestTrackerNeverRestoresAWaiver adds a member while the leader counts its lease as waived. If the
+// record lacks the waiver, its revocation has been written, and the leader is about to rely on the lease.
+func TestTrackerNeverRestoresAWaiver(t *testing.T) {
+	t.Parallel()
+	for _, recorded := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newTrackerRig(t, newSyncServer("b.1"), alone())
+			r.join("b.1")
+			r.runUntilIdle()
+			seen, err := r.tracker.Observe(t.Context())
+			require.NoError(t, err)
+			next := seen.Record.Next("waiver", seen.Record.Config)
+			next.Deposable = recorded
+			_, err = dcs.Put(t.Context(), r.store, r.keys.Quorum(), stored.Encode(next))
+			require.NoError(t, err)
+			r.runUntilIdle()
+
+			r.fence.err = writelease.ErrWaived
+			r.server.connect("c.1")
+			r.join("c.1")
+			r.runUntilIdle()
+			seen, err = r.tracker.Observe(t.Context())
+			require.NoError(t, err)
+			require.Len(t, seen.Record.Members, 2)
+			require.Equal(t, recorded, seen.Record.Deposable)
 		})
 	}
 }

@@ -40,6 +40,7 @@ func TestHeartbeatWatch(t *testing.T) {
 		"a former primary":       {gaps: lossy, ask: heartbeat, nextTerm: true},
 		"refused requests":       {gaps: lossy, ask: heartbeat, refuses: true},
 		"ended terms":            {gaps: lossy, ask: ha.PromiseRequest{Term: 1, Ended: true}},
+		"comparisons":            {gaps: lossy, ask: ha.PromiseRequest{Term: 1, For: 1, Compare: true}},
 		"long promises":          {gaps: repeat(6 * time.Second), ask: ha.PromiseRequest{Term: 1, For: ttl}},
 	} {
 		now := time.Now()
