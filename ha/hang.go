@@ -76,13 +76,17 @@ func (l *leader) confirmHang(term *activeTerm) (hang error) {
 			return nil
 		}
 		ctx, cancel := timectx.With(term.ctx, l.cfg.Clock, interval, "check for a hang")
-		var membersAreHealthy bool
+		var membersAreHealthy, membersHangToo bool
 		var wait sync.WaitGroup
-		wait.Go(func() { membersAreHealthy = term.writeLease.MembersAreHealthy(ctx, l.cfg.API) })
+		wait.Go(func() { membersAreHealthy, membersHangToo = term.writeLease.CompareMembers(ctx, l.cfg.API) })
 		hang = l.cfg.Postgres.CheckProgress(ctx)
 		wait.Wait()
 		<-ctx.Done()
 		cancel()
+		// A stall of all hosts also blocks the loop. Letting the write lease expire would only end the sessions.
+		if hang != nil && membersHangToo {
+			l.watchdog.note()
+		}
 		// The members must respond in every further check. After a stall of all hosts, one disk is the last to recover.
 		if hang == nil || term.ctx.Err() != nil || !membersAreHealthy && check >= headStart {
 			return nil //nolint:nilerr // the hang is not confirmed
@@ -100,8 +104,18 @@ type comparison struct {
 	mu      sync.Mutex // guards the fields below
 	member  quorum.Member
 	term    uint64    // the term in which this node could vote for a replacement, or zero
-	checked time.Time // when the last check began, if it found no hang
+	checked time.Time // when the last check began
+	found   progress  // its result
 }
+
+// progress is the result of a member's check.
+type progress int
+
+const (
+	progressUnknown progress = iota
+	progressMade
+	progressNone
+)
 
 // offer sets whether this node could take part in replacing the primary of a term.
 func (c *comparison) offer(self quorum.Member, term uint64, able bool) {
@@ -118,11 +132,13 @@ func (c *comparison) offer(self quorum.Member, term uint64, able bool) {
 func (c *comparison) answer(ask PromiseRequest) Promise {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if ask.Term != c.term || ask.Member != c.member {
-		return Promise{Member: c.member, Why: "this node could not vote"}
-	}
 	signal(c.asked)
-	return Promise{Member: c.member, Given: c.cfg.Clock.Since(c.checked) < 3*c.cfg.Timing.AskEvery()}
+	found := progressUnknown
+	if c.cfg.Clock.Since(c.checked) < 3*c.cfg.Timing.AskEvery() {
+		found = c.found
+	}
+	couldVote := ask.Term == c.term && ask.Member == c.member
+	return Promise{Member: c.member, Given: couldVote && found == progressMade, Hung: found == progressNone}
 }
 
 // watch runs the requested checks until ctx is done.
@@ -135,21 +151,29 @@ func (c *comparison) watch(ctx context.Context) {
 		}
 		c.awaitTurn("comparison with the primary")
 		began := c.cfg.Clock.Now()
-		if !c.makesProgress(ctx) {
-			began = time.Time{}
-		}
+		found := c.check(ctx)
 		c.mu.Lock()
 		c.checked = began
+		c.found = found
 		c.mu.Unlock()
 	}
 }
 
-func (c *comparison) makesProgress(ctx context.Context) bool {
+func (c *comparison) check(ctx context.Context) progress {
 	if !c.cfg.Postgres.Supports(pg.FeatureProgress) {
-		return c.isWitness() // Every election also needs a member with a server, which does the check.
+		if c.isWitness() {
+			return progressMade // Every election also needs a member with a server, which does the check.
+		}
+		return progressUnknown
 	}
 	ctx, cancel := timectx.With(ctx, c.cfg.Clock, c.cfg.Timing.AskEvery(), "check for a hang")
 	defer cancel()
-	// A write that is still pending may belong to a hang that this file system cannot show yet.
-	return c.cfg.Postgres.CheckProgress(ctx) == nil && ctx.Err() == nil
+	switch {
+	case c.cfg.Postgres.CheckProgress(ctx) != nil:
+		return progressNone
+	case ctx.Err() != nil:
+		return progressUnknown // The pending write may belong to a hang that this file system cannot show yet.
+	default:
+		return progressMade
+	}
 }

@@ -46,7 +46,7 @@ func (l *leader) serve(ctx context.Context, v observation, closed string) (out o
 		l.slots.consumers.tracker.Store(term.tracker)
 	}
 	status, unanswered := l.status(v.records, v.server, cmp.Or(out.why, closed))
-	if unanswered || !v.server.GateOpen {
+	if unanswered || !v.server.GateOpen || v.server.NoSpace {
 		out.pause = min(out.pause, shortPause)
 	}
 	view := l.publisher.view(v)
@@ -63,7 +63,7 @@ func (l *leader) serve(ctx context.Context, v observation, closed string) (out o
 		term.writeLease.RequestReclaim()
 	case term.writeLease.Waived() && len(v.recorded().Members)+spareReplicas(v.records) <= v.recorded().K:
 		// No successor could commit, so the waiver would only make this node depend on its last members.
-		term.writeLease.RequestReclaim()
+		return out, l.revokeWaiverForNow(ctx)
 	case v.server.GateOpen && term.quorumIsStable && l.mayWaive(v.records):
 		waived, err := l.waive(ctx, v.records.Quorum)
 		if !waived { // The first promises are due at any moment.
@@ -122,7 +122,7 @@ func (l *leader) status(records Records, server pg.Status, closed string) (statu
 		Term:          term.Term,
 		Gate:          gate,
 		Tracker:       term.tracking,
-		Stalled:       l.stalled(),
+		Stalled:       l.stalled() || term.writeLease.LosesPackets(), // The replicas then test their links.
 		CannotCommit:  cmp.Or(term.cannotCommit, server.WritesRefused),
 		WritesRefused: server.WritesRefused,
 	}
@@ -191,11 +191,7 @@ func (l *leader) afterTrackerStep(ctx context.Context, step trackerStep) (busy b
 	err = step.err
 	if errors.Is(err, writelease.ErrWaived) {
 		term.quorumIsStable = false
-		if err := term.heartbeat.Reclaim(ctx); err != nil {
-			return true, err
-		}
-		term.writeLease.SkipPause()
-		return true, nil
+		return true, l.revokeWaiverForNow(ctx)
 	}
 	if term.tracker.Settled() {
 		term.writeLease.Settle(report.Recorded.Config)
@@ -354,6 +350,17 @@ func (l *leader) waive(ctx context.Context, recorded record.Rec[stored.Quorum]) 
 	})
 }
 
+// revokeWaiverForNow disables fast failover because the members have changed. Unlike a revocation for
+// late heartbeats, this does not delay the next waiver.
+func (l *leader) revokeWaiverForNow(ctx context.Context) error {
+	term := l.activeTerm
+	if err := term.heartbeat.Reclaim(ctx); err != nil {
+		return err
+	}
+	term.writeLease.SkipPause()
+	return nil
+}
+
 // members returns the current state of the recorded members.
 func (l *leader) members(records Records) []lead.Member {
 	term := l.activeTerm
@@ -377,13 +384,15 @@ func (l *leader) members(records Records) []lead.Member {
 	return members
 }
 
-// spareReplicas counts the running replicas that are not recorded members, but could become ones.
+// spareReplicas counts the replicas that are not recorded members, but could soon become ones. A node
+// counts from the start of its agent, so that fast failover is ready by the time it streams.
 func spareReplicas(records Records) (count int) {
 	for _, h := range records.Members {
 		node := h.Value
 		recorded := records.Quorum.Value.InD(quorum.Member{Node: h.Name, Incarnation: node.Incarnation})
 		mayJoin := !node.NoSync && !node.Witness && node.Tags.ReplicateFrom == "" && node.Floor == nil
-		if !recorded && mayJoin && slices.Contains(records.Alive, h.Name) {
+		isStarting := node.Role == "replica" && node.Progress == nil // as opposed to being copied
+		if !recorded && mayJoin && (isStarting || slices.Contains(records.Alive, h.Name)) {
 			count++
 		}
 	}

@@ -39,6 +39,7 @@ func (l *leader) view(v observation) lead.View {
 		HoldsLock:    term.Lease.Check() == nil,
 		Lasts:        lasts,
 		Suspended:    term.writeLease.Suspended(),
+		LosesPackets: term.writeLease.LosesPackets(),
 		Deserted:     term.departures.Deserted(),
 		PromisedNext: l.coordinator.Pledged(term.Office),
 		Futile:       term.futile,

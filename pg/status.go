@@ -66,6 +66,9 @@ type Status struct {
 	// DiskFull identifies a file system of the server that is full or nearly full, or is "" if
 	// there is none. A primary may still respond while it rejects operations that need disk space.
 	DiskFull string
+	// NoSpace means that such a file system has no room at all, so that every operation that needs
+	// some fails.
+	NoSpace bool
 	// ArchiveProblem describes why a primary has not been able to archive its WAL for some time, or
 	// is "". The text stays the same while the problem lasts.
 	ArchiveProblem string

@@ -13,6 +13,7 @@ import (
 	"math"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"net/url"
 	"sync"
 	"time"
@@ -194,7 +195,9 @@ func (c *Client) post(ctx context.Context, where string, q wireRequest, again bo
 	if err != nil {
 		return nil, nil, fmt.Errorf("could not encode request: %w", err)
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, where, bytes.NewReader(text))
+	var socket net.Conn
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) { socket = got.Conn }})
+	request, err := http.NewRequestWithContext(traced, http.MethodPost, where, bytes.NewReader(text))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -217,6 +220,7 @@ func (c *Client) post(ctx context.Context, where string, q wireRequest, again bo
 			wireRequest:     q,
 			answers:         bufio.NewReaderSize(conn, maxBody),
 			credentials:     credentials,
+			socket:          socket,
 		}
 		body, err := kept.first(ctx)
 		if err != nil {

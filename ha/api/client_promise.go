@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"sync"
 	"time"
@@ -26,6 +27,7 @@ func (c *Client) askPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseReq
 			promise, err = readResponse(body, q)
 		}
 		if conn != nil {
+			promise.Resent = conn.hasResent()
 			c.keep(key, conn, err == nil && promise.Given)
 		}
 		return err
@@ -47,8 +49,9 @@ func (c *Client) repeat(ctx context.Context, key renewalKey) (promise ha.Promise
 	stop := conn.closeOnDone(ctx)
 	other, err := conn.repeat() //nolint:bodyclose // closed with the connection
 	if err == nil && other == nil {
+		promise = ha.Promise{Given: true, Member: key.ask.Member, Resent: conn.hasResent()}
 		c.keep(key, conn, stop())
-		return ha.Promise{Given: true, Member: key.ask.Member}, nil
+		return promise, nil
 	}
 	defer stop()
 	defer conn.Close()                                                                   //nolint:errcheck // read-only
@@ -83,6 +86,15 @@ type renewalConn struct {
 	credentials *credentialSet // the credentials that the connection was opened with
 	turn        byte
 	used        time.Time
+	socket      net.Conn
+	resent      uint32 // the socket's retransmissions at the last call of hasResent
+}
+
+// hasResent reports whether the kernel has retransmitted anything since the last call.
+func (r *renewalConn) hasResent() bool {
+	before := r.resent
+	r.resent = retransmissions(r.socket)
+	return r.resent > before
 }
 
 // closeOnDone closes the connection when ctx is done, unless the returned stop function is called

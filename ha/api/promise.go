@@ -46,6 +46,7 @@ type wireResponse struct {
 	Why     string        `json:"why,omitempty"`
 	Wait    bool          `json:"wait,omitempty"`
 	Ticket  int64         `json:"ticket,omitempty"`
+	Hung    bool          `json:"hung,omitempty"`
 }
 
 // readRequest parses and validates a promise request. Its error is sent to the client.
@@ -75,7 +76,7 @@ func readRequest(body []byte) (wireRequest, error) {
 func responseTo(q wireRequest, promise ha.Promise) wireResponse {
 	return wireResponse{
 		Format: format, ID: q.ID, Cluster: q.Cluster, Term: q.Term,
-		Member: promise.Member, Given: &promise.Given, Why: promise.Why, Wait: promise.Wait, Ticket: promise.Ticket,
+		Member: promise.Member, Given: &promise.Given, Why: promise.Why, Wait: promise.Wait, Ticket: promise.Ticket, Hung: promise.Hung,
 	}
 }
 
@@ -121,7 +122,7 @@ func readResponse(body []byte, q wireRequest) (ha.Promise, error) {
 	case a.Member != q.Member:
 		return ha.Promise{}, fmt.Errorf("response is from member %q, not %q: %q", a.Member, q.Member, a.Why)
 	}
-	return ha.Promise{Given: *a.Given, Member: a.Member, Why: a.Why, Wait: a.Wait, Ticket: a.Ticket}, nil
+	return ha.Promise{Given: *a.Given, Member: a.Member, Why: a.Why, Wait: a.Wait, Ticket: a.Ticket, Hung: a.Hung}, nil
 }
 
 // decode parses a versioned JSON object. It checks the format first, because the rules of this

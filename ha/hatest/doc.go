@@ -142,6 +142,7 @@
 //	F14 partial partition            part; ring (each host reaches one neighbor)
 //	F15 one service unreachable      dcs-cut, peers-cut, clients-cut, postgres-cut
 //	    large packets lost           drop-large NODE wal|store
+//	    many packets lost            lose-packets (heartbeats are resent, and logins are slow)
 //	F16 links healed out of order    swizzle (a generated series of cut and part)
 //	F17 flapping link                flap (a generated series of cut)
 //	F18 link latency                 slow; Network for all links

@@ -25,6 +25,7 @@ func NewPlan(seed uint64) Plan {
 	drawLargeServers(&p, newRand(seed, streamLarge))
 	drawLimits(&p, newRand(seed, streamLimits))
 	drawDiskFaults(&p, newRand(seed, streamDiskFaults))
+	drawPacketLoss(&p, newRand(seed, streamPacketLoss))
 	drawFeatures(&p, newRand(seed, streamFeatures))
 	return p
 }

@@ -48,7 +48,7 @@ func TestNewPlan(t *testing.T) {
 	for _, verb := range []string{
 		"clients-cut", "postgres-cut", "slow", "dcs-slow", "dcs-reset", "dcs-untrue", "watch-lag", "freeze-commit", "disconnect", "slow-disk", "fill-disk", "lose-history",
 		"recycle", "hold-replay", "starve", "fail", "hang", "suspend", "lose-disk", "mode", "switchover", "schedule", "kill-guard", "lose-tail",
-		"readonly-disk", "drop-large", "depose", "savepoints", "large", "symptom", "limit", "lock-role", "hang-disk", "terminate",
+		"readonly-disk", "drop-large", "depose", "savepoints", "large", "symptom", "limit", "lock-role", "hang-disk", "terminate", "lose-packets",
 	} {
 		require.Positive(t, verbs[verb], verb)
 	}

@@ -111,6 +111,18 @@ func (s *simulation) dropLarge(i Incident, h *host) (undo func()) {
 	}
 }
 
+// losePackets makes the host's links lose packets. TCP hides that from everything but heartbeats,
+// which notice the retransmissions, and the probes of a server, which take many round trips.
+func (*simulation) losePackets(h *host) (undo func()) {
+	h.losesPackets.Add(1)
+	return func() { h.losesPackets.Add(-1) }
+}
+
+// isLossy reports whether the link between two hosts loses packets. The second host may be nil.
+func isLossy(from, to *host) bool {
+	return to != nil && from.losesPackets.Load()+to.losesPackets.Load() > 0
+}
+
 func (s *simulation) holdReplay(h *host) (undo func()) {
 	if s.servers.cluster.HoldReplay(h.name, s.leader()) != nil {
 		return nil

@@ -119,6 +119,7 @@ func init() { //nolint:gochecknoinits // avoids an initialization cycle
 		"clients-cut":  {args: 1, impact: unimpaired, begin: onHost((*simulation).cutClients)},
 		"postgres-cut": {args: 1, impact: unimpaired, begin: func(s *simulation, _ Incident, h *host) func() { return s.servers.cut(h.name) }},
 		"drop-large":   {args: 2, impact: unimpaired, begin: (*simulation).dropLarge},
+		"lose-packets": {args: 1, impact: unimpaired, begin: onHost((*simulation).losePackets)},
 		"disconnect":   {args: 1, lasts: untracked, impact: unimpaired, begin: onHost((*simulation).disconnect)},
 
 		// Faults in the store and in the agents' connections to it.

@@ -61,6 +61,7 @@ func (p *peers) AskPromise(ctx context.Context, peer ha.Peer, ask ha.PromiseRequ
 	case err != nil:
 		return ha.Promise{}, asked(err)
 	}
+	q.heard.Resent = isLossy(p.agent.host, p.agent.world.host(to.Hostname()))
 	return q.heard, nil
 }
 

@@ -46,6 +46,7 @@ const (
 	streamSavepoints  randStream = "savepoints"
 	streamLimits      randStream = "limits"
 	streamDiskFaults  randStream = "disk faults"
+	streamPacketLoss  randStream = "packet loss"
 	streamFeatures    randStream = "features"
 	streamZones       randStream = "zones"
 	streamMeddling    randStream = "meddling"

@@ -190,7 +190,11 @@ func (c *controller) probe(ctx context.Context, name string, up pg.Upstream, che
 	}
 	if to := c.agent.world.host(up.Host); to != nil {
 		const roundTrips = 3 // to open a connection
-		if delay := roundTrips * (c.agent.host.Slowness() + to.Slowness()); delay > 0 {
+		delay := roundTrips * (c.agent.host.Slowness() + to.Slowness())
+		if name == "ping" && isLossy(c.agent.host, to) {
+			delay += roundTrips * time.Second
+		}
+		if delay > 0 {
 			if err := c.agent.Effect(ctx, name+" "+up.Host, func() time.Duration { return delay }, func() error { return nil }); err != nil {
 				return err
 			}

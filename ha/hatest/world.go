@@ -244,8 +244,10 @@ type host struct {
 	readOnlyData, readOnlyState int
 	// diskHangs counts the active "hang-disk" incidents. The agent's goroutines read it.
 	diskHangs atomic.Int32
-	hanging   []hang // server operations that hang
-	large     largeServer
+	// losesPackets counts the active "lose-packets" incidents in the same way.
+	losesPackets atomic.Int32
+	hanging      []hang // server operations that hang
+	large        largeServer
 	// maintenanceLost is true if the host was in maintenance mode when the store was replaced, and
 	// its guard has had no ordinary deadline since.
 	maintenanceLost bool

@@ -74,4 +74,8 @@ type Promise struct {
 	Wait bool `json:"wait,omitempty"`
 	// Ticket accompanies the refusal of a PromiseRequest.Release.
 	Ticket int64 `json:"ticket,omitempty"`
+	// Hung accompanies the refusal of a PromiseRequest.Compare if the member's own disk or server hangs.
+	Hung bool `json:"hung,omitempty"`
+	// Resent is set by the requester's transport if the network lost the request at first.
+	Resent bool `json:"-"`
 }

@@ -352,6 +352,7 @@ func (p *process) fill(status *pg.Status) {
 	status.StartedAt, status.Logical.FailoverSlots = p.started, s.c.cfg.Logical
 	if s.disk.room > 0 {
 		status.DiskFull = "no space left for WAL"
+		status.NoSpace = true
 	}
 	if p.phase == phasePrimary {
 		status.Role, status.Flushed, status.Writes = pg.RolePrimary, p.flushed(), p.commits

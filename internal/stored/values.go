@@ -368,8 +368,8 @@ type Status struct {
 	// ProtectsCommits is the primary's pg.Status.ProtectsCommits. Unlike its member record, this one
 	// outlives the primary.
 	ProtectsCommits bool `json:"protects_commits,omitempty"`
-	// Stalled means that commits are waiting and too few members flush WAL. It prompts the replicas
-	// to probe the primary; see Member.Unreachable.
+	// Stalled means that commits are waiting and too few members flush WAL, or that the primary loses many
+	// packets. It prompts the replicas to probe the primary; see Member.Unreachable.
 	Stalled bool `json:"stalled,omitempty"`
 	// LacksStandbys means that commits are blocked although k is 0; see quorum.Config.PrimarySetting.
 	LacksStandbys bool `json:"lacks_standbys,omitempty"`

@@ -51,8 +51,8 @@ type observer struct {
 func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	server, err := o.server.adopt()
 	status := o.processStatus()
-	full := o.diskFull()
-	defer func() { found.DiskFull = full }()
+	full, noSpace := o.diskFull()
+	defer func() { found.DiskFull, found.NoSpace = full, noSpace }()
 	if err != nil {
 		return status, err
 	}
@@ -293,17 +293,18 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 
 // diskFull returns a message if the file system of the data or the WAL is nearly full. The text
 // stays the same while the condition lasts. It returns "" if there is enough space or the free
-// space is unknown.
-func (o *observer) diskFull() string {
+// space is unknown. The second result is Status.NoSpace.
+func (o *observer) diskFull() (message string, noSpace bool) {
 	for _, dir := range []string{o.cfg.DataDir, o.dataPath("pg_wal")} {
 		if free, _, err := durable.Space(dir); err == nil && free < minFreeSpace {
-			return fmt.Sprintf("the disk is full: less than %d MB is available to PostgreSQL in %s; free up space on the file system", minFreeSpace>>20, dir)
+			message = fmt.Sprintf("the disk is full: less than %d MB is available to PostgreSQL in %s; free up space on the file system", minFreeSpace>>20, dir)
+			return message, free < unusableSpace
 		}
 		if host.LacksInodes(dir) {
-			return "the disk is full: almost no inodes are available to PostgreSQL in " + dir + "; delete files on the file system"
+			return "the disk is full: almost no inodes are available to PostgreSQL in " + dir + "; delete files on the file system", false
 		}
 	}
-	return ""
+	return "", false
 }
 
 // unresponsive records when a server first failed to respond to a status query.
@@ -478,3 +479,6 @@ func withoutPassword(conninfo string) string {
 
 // minFreeSpace is the size of one WAL segment. With less free space, PostgreSQL is about to fail.
 const minFreeSpace = 16 << 20
+
+// unusableSpace is what a full file system may still report as free, for example after a failed write.
+const unusableSpace = 64 << 10

@@ -12,6 +12,7 @@ import (
 type FullDisk struct {
 	since time.Time   // zero once there has been free space for a TTL
 	last  time.Time   // when the disk was last seen full
+	none  time.Time   // since when it has had no space at all; zero if it has some
 	tries retry.Pause // backoff after failed switchovers
 }
 
@@ -26,6 +27,12 @@ func (d *FullDisk) note(v View) {
 		}
 	case v.Now.Sub(d.last) >= v.Timing.TTL:
 		*d = FullDisk{}
+	}
+	switch {
+	case !v.Server.NoSpace:
+		d.none = time.Time{}
+	case d.none.IsZero():
+		d.none = v.Now
 	}
 }
 
@@ -51,9 +58,12 @@ func (d *FullDisk) mustResign(v View) bool {
 }
 
 // shouldSwitchOver reports whether to request a switchover to a member with free space. If there is
-// no such member, the primary continues.
-func (d *FullDisk) shouldSwitchOver(v View) bool {
-	staysFull := v.Server.DiskFull != "" && v.Now.Sub(d.since) >= v.Timing.TTL/2
+// no such member, the primary continues. The mayHandOver argument is State.MayHandOver.
+func (d *FullDisk) shouldSwitchOver(v View, mayHandOver bool) bool {
+	// A query whose temporary file takes the last space fails and releases it at once. If nothing is
+	// released, waiting only prolongs the outage.
+	isExhausted := mayHandOver && !d.none.IsZero() && v.Now.Sub(d.none) >= v.Timing.Observe*3/4
+	staysFull := isExhausted || v.Server.DiskFull != "" && v.Now.Sub(d.since) >= v.Timing.TTL/2
 	isPossible := v.SwitchoverTarget != "" && !v.Maintenance
 	backsOff := d.tries.Reason(v.Now) != ""
 	if !staysFull || !isPossible || backsOff {

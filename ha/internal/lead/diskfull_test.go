@@ -40,3 +40,29 @@ func TestFullDiskPreventsSwitchover(t *testing.T) {
 		require.Equal(t, tc.resigns, plan.Abstain, name)
 	}
 }
+
+func TestExhaustedDiskSwitchesOverSooner(t *testing.T) {
+	t.Parallel()
+	const step = 250 * time.Millisecond
+	for name, tc := range map[string]struct {
+		noSpace   func(step int) bool
+		failovers int
+		after     time.Duration
+	}{
+		"nothing is released":          {noSpace: func(int) bool { return true }, after: 3 * step},
+		"little space is left":         {noSpace: func(int) bool { return false }, after: 5 * time.Second},
+		"failing queries release some": {noSpace: func(step int) bool { return step%3 > 0 }, after: 5 * time.Second},
+		"the leader backs off":         {noSpace: func(int) bool { return true }, failovers: 5, after: 5 * time.Second},
+	} {
+		n := serving()
+		v := n.view
+		n.state.Began = v.Now
+		v.Server.DiskFull, v.SwitchoverTarget, v.HasSuccessor, v.RecentFailovers = "full", "b", true, tc.failovers
+		for i := range int(tc.after/step) + 1 {
+			v.Server.NoSpace = tc.noSpace(i)
+			due := time.Duration(i)*step == tc.after
+			require.Equal(t, due, n.state.Step(v, checked).Action == lead.RequestSwitchover, "%s, step %d", name, i)
+			v.Now = v.Now.Add(step)
+		}
+	}
+}

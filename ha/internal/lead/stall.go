@@ -54,13 +54,20 @@ func (s *State) Stalled(now time.Time) time.Duration {
 	return now.Sub(s.acks.since)
 }
 
-// mustYield reports whether commits are stalled and another node could do better.
+// mustYield reports whether commits are stalled or crawl, and another node could do better.
 func (s *State) mustYield(v View) bool {
-	return v.Replacement != "" && s.Stalled(v.Now) >= 2*v.Timing.Observe && !v.Maintenance
+	stalls := s.Stalled(v.Now) >= 2*v.Timing.Observe
+	// Slow responses alone could be due to load, which a failover would only move. Retransmissions are not.
+	crawls := v.LosesPackets && s.MayHandOver(v)
+	return v.Replacement != "" && (stalls || crawls) && !v.Maintenance
 }
 
 func yield(v View) Plan {
-	return Plan{Action: Resign, Abstain: true, Why: "commits are stalled because the standbys cannot get WAL from this primary, and " + v.Replacement + " can replace it"}
+	why := "commits are stalled because the standbys cannot get WAL from this primary"
+	if v.LosesPackets {
+		why = "many of this primary's packets are lost"
+	}
+	return Plan{Action: Resign, Abstain: true, Why: why + ", and " + v.Replacement + " can replace it"}
 }
 
 // CannotCommit returns why the primary has been unable to commit for half a TTL, or "" if it has not.

@@ -41,6 +41,25 @@ func TestStalledPrimaryHandsOver(t *testing.T) {
 	}
 }
 
+func TestPrimaryThatLosesPacketsHandsOver(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*lead.View){
+		"":                       func(*lead.View) {},
+		"it is only slow":        func(v *lead.View) { v.LosesPackets = false },
+		"no node would do well":  func(v *lead.View) { v.Replacement = "" },
+		"no successor is fit":    func(v *lead.View) { v.HasSuccessor = false },
+		"it has just taken over": func(v *lead.View) { v.RecentFailovers = 1 },
+		"maintenance mode":       func(v *lead.View) { v.Maintenance = true },
+	} {
+		n := serving()
+		n.state.Began = n.view.Now
+		n.view.LosesPackets, n.view.Replacement, n.view.HasSuccessor = true, "b", true
+		change(&n.view)
+		plan := n.state.Step(n.view, checked)
+		require.Equal(t, name == "", plan.Action == lead.Resign && plan.Abstain, "%s: %s", name, plan)
+	}
+}
+
 // TestStalledPrimaryWithUnsavedState verifies that a primary resigns if it cannot finish the quorum
 // change that would release its commits.
 func TestStalledPrimaryWithUnsavedState(t *testing.T) {

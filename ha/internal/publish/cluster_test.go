@@ -2,9 +2,11 @@ package publish
 
 import (
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
@@ -23,6 +25,23 @@ func TestStatusRetainsAddresses(t *testing.T) {
 	nodes, _ := new(State).nodeStatuses(v)
 	require.Equal(t, "postgres://moved:5432", nodes["a"].ConnURL)
 	require.Equal(t, "postgres://b:5432", nodes["b"].ConnURL)
+}
+
+func TestStatusIsRewrittenWhenAnAgentStarts(t *testing.T) {
+	t.Parallel()
+	var s State
+	v := View{Name: "a"}
+	v.Timing.Observe = time.Second
+	v.Records.Status.Value.Format, v.Records.Replics.Value.Format = 1, 1
+	for _, step := range []struct {
+		session dcs.SessionID
+		why     string
+	}{{"1", "b has started"}, {"1", ""}, {"2", "b has started"}, {"2", ""}} {
+		v.Records.Members = []stored.Host{{Name: "b", Session: step.session}}
+		plan := s.Lead(v, stored.Status{}, 1)
+		require.Equal(t, step.why, plan.Why)
+		s.Written(plan)
+	}
 }
 
 // TestStatusRetainsZones verifies that the next leader still knows the zones of the nodes that have

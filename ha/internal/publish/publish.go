@@ -91,6 +91,7 @@ type written struct {
 	content content
 	lsn     pg.LSN
 	at      time.Time
+	readers []dcs.SessionID // for `status`: the sessions of the nodes that had a record
 }
 
 // content is the content of a write, without the fields that change with every write.

@@ -44,6 +44,7 @@ type Lease struct {
 	// unanswered is, for each member that has answered in this term, when the first heartbeat after its
 	// last answer was sent. It is zero if none has been.
 	unanswered  map[quorum.Member]time.Time
+	resent      map[quorum.Member]uint16 // a bit for each of the last answers; see peer.Promise.Resent
 	peers       []peer.Peer
 	healthy     bool // the server was healthy at the last observation
 	maintenance bool
@@ -85,6 +86,7 @@ func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request
 		promises:   map[quorum.Member]promised{},
 		long:       longPromises{by: map[quorum.Member]promised{}},
 		unanswered: map[quorum.Member]time.Time{},
+		resent:     map[quorum.Member]uint16{},
 		brief:      brief,
 	}
 	w.Renewed(lease, recorded, request)
@@ -373,7 +375,7 @@ func (w *Lease) ask(ctx context.Context, peers peer.Peers, q peerRequest, window
 		w.log.DebugContext(ctx, "promise request failed", "member", m.String(), "error", err)
 		return false
 	}
-	w.noteAnswer(m)
+	w.noteAnswer(m, promise.Resent)
 	if !promise.Given || promise.Member != m {
 		w.log.DebugContext(ctx, "promise refused", "member", m.String(), "why", promise.Why)
 		return false

@@ -2,6 +2,7 @@ package writelease
 
 import (
 	"context"
+	"math/bits"
 	"slices"
 	"sync"
 	"time"
@@ -11,8 +12,8 @@ import (
 	"github.com/pghad/pghad/internal/peer"
 )
 
-// This file implements the primary's other exchanges with its members: the detection of silent ones, the
-// comparison of progress, and the release from long promises.
+// This file implements the primary's other exchanges with its members: the detection of silent ones and
+// of packet loss, the comparison of progress, and the release from long promises.
 
 // noteHeartbeat records that a heartbeat is being sent to a member.
 func (w *Lease) noteHeartbeat(m quorum.Member) {
@@ -24,10 +25,29 @@ func (w *Lease) noteHeartbeat(m quorum.Member) {
 }
 
 // noteAnswer records that a member has answered, whether with a promise or with a refusal.
-func (w *Lease) noteAnswer(m quorum.Member) {
+func (w *Lease) noteAnswer(m quorum.Member, resent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unanswered[m] = time.Time{}
+	w.resent[m] <<= 1
+	if resent {
+		w.resent[m] |= 1
+	}
+}
+
+// LosesPackets reports whether fewer members than a commit needs have a sound link to this node.
+func (w *Lease) LosesPackets() bool {
+	// Of 16 requests, a link that loses half of its packets resends 8, and one that loses 5% resends 1.
+	const tooMany = 5
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	sound := 0
+	for _, m := range w.claims[0].Members {
+		if bits.OnesCount16(w.resent[m]) < tooMany {
+			sound++
+		}
+	}
+	return sound < w.claims[0].K && len(w.claims[0].Members) >= w.claims[0].K
 }
 
 // Silent returns the members that have stopped answering heartbeats. A member that has never answered
@@ -68,17 +88,20 @@ func (w *Lease) broadcast(ctx context.Context, peers peer.Peers, complete func(*
 	return responses
 }
 
-// MembersAreHealthy reports whether enough members for an election confirm that their own servers make
-// progress.
-func (w *Lease) MembersAreHealthy(ctx context.Context, peers peer.Peers) bool {
+// CompareMembers asks the members whether their own servers make progress. The first result is true if
+// enough for an election confirm that, and the second if so many hang that no election is possible.
+func (w *Lease) CompareMembers(ctx context.Context, peers peer.Peers) (areHealthy, hangToo bool) {
 	recorded, _ := w.Settled()
-	healthy := 0
+	healthy, hung := 0, 0
 	for _, response := range w.broadcast(ctx, peers, func(q *peer.PromiseRequest) { q.Compare = true }) {
-		if response.Given {
+		switch {
+		case response.Given:
 			healthy++
+		case response.Hung:
+			hung++
 		}
 	}
-	return healthy >= recorded.R()
+	return healthy >= recorded.R(), hung > 0 && len(recorded.Members)-hung < recorded.R()
 }
 
 // longPromises holds the promises that outlast a heartbeat's. They carry the primary through a store

@@ -125,12 +125,23 @@ func TestOnlyMembersThatHaveAnsweredBecomeSilent(t *testing.T) {
 
 func TestMembersAreHealthyOnlyIfTheyCouldElect(t *testing.T) {
 	t.Parallel()
-	w, _ := newTestLease(t, 1)
-	require.True(t, w.MembersAreHealthy(t.Context(), fakePeers{}))
-	require.False(t, w.MembersAreHealthy(t.Context(), peersFunc(func(ask peer.PromiseRequest) peer.Promise {
-		return peer.Promise{Given: ask.Member.Node == "b", Member: ask.Member}
-	})))
-	require.False(t, w.ValidWithoutLock(), "such an answer is no promise")
+	healthy, hung := peer.Promise{Given: true}, peer.Promise{Hung: true}
+	for name, tc := range map[string]struct {
+		b, c                peer.Promise
+		areHealthy, hangToo bool
+	}{
+		"both are healthy": {b: healthy, c: healthy, areHealthy: true},
+		"one is busy":      {b: healthy},
+		"one hangs":        {b: healthy, c: hung, hangToo: true},
+	} {
+		w, _ := newTestLease(t, 1)
+		areHealthy, hangToo := w.CompareMembers(t.Context(), peersFunc(func(ask peer.PromiseRequest) peer.Promise {
+			return map[string]peer.Promise{"b": tc.b, "c": tc.c}[ask.Member.Node]
+		}))
+		require.Equal(t, tc.areHealthy, areHealthy, name)
+		require.Equal(t, tc.hangToo, hangToo, name)
+		require.False(t, w.ValidWithoutLock(), "such an answer is no promise")
+	}
 }
 
 func TestLateRevocationLeavesTheNextWaiver(t *testing.T) {
@@ -142,4 +153,33 @@ func TestLateRevocationLeavesTheNextWaiver(t *testing.T) {
 	require.True(t, w.Waive("second"))
 	w.Reclaimed("first")
 	require.True(t, w.Waived())
+}
+
+func TestOnlyLossOnEveryNeededLinkCounts(t *testing.T) {
+	t.Parallel()
+	for name, tc := range map[string]struct {
+		k, b, c int // One in b requests to that member is resent, and one in c to the other.
+		loses   bool
+	}{
+		"heavy loss":                    {k: 1, b: 2, c: 2, loses: true},
+		"slight loss":                   {k: 1, b: 10, c: 10},
+		"one member has a sound link":   {k: 1, b: 2, c: 100},
+		"commits need the other member": {k: 2, b: 2, c: 100, loses: true},
+		"commits need no member":        {k: 0, b: 2, c: 2},
+	} {
+		w, _ := newTestLease(t, tc.k)
+		beat := func(resent func(every int) bool) {
+			w.AskBriefly(t.Context(), peersFunc(func(ask peer.PromiseRequest) peer.Promise {
+				return peer.Promise{Member: ask.Member, Resent: resent(map[string]int{"b": tc.b, "c": tc.c}[ask.Member.Node])}
+			}), time.Second, func(f func()) { f() })
+		}
+		for i := range 50 {
+			beat(func(every int) bool { return i%every == 0 })
+		}
+		require.Equal(t, tc.loses, w.LosesPackets(), name)
+		for range 16 {
+			beat(func(int) bool { return false })
+		}
+		require.False(t, w.LosesPackets(), name)
+	}
 }
