@@ -333,9 +333,11 @@ func lossySwitchoversPlan(seed uint64) hatest.Plan {
 }
 
 // lateSyncSettingPlan freezes a new primary's checkpointer while the first standbys connect.
-// Commits do not wait for standbys until the checkpointer has loaded the setting.
+// Commits do not wait for standbys until the checkpointer has loaded the setting. Only a primary that
+// may commit alone starts with an empty one.
 func lateSyncSettingPlan(seed uint64) hatest.Plan {
 	p := threeNodes(seed, 30*time.Second)
+	p.Relaxed = []string{"a", "b", "c"}
 	at := time.Duration(rand.New(rand.NewPCG(seed, 12)).Int64N(int64(200 * time.Millisecond)))
 	p.Incidents = []hatest.Incident{{At: at, Verb: "freeze", Args: []string{"a", "checkpointer"}, For: 5 * time.Second}}
 	return p
