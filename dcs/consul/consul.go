@@ -48,8 +48,9 @@ type Config struct {
 }
 
 const (
-	// maxSize is the largest value that fits in a Consul transaction.
-	maxSize = 384 << 10 // 512 KiB after base64 encoding
+	// maxSize is the largest value that fits in a Consul transaction. The limit of 512 KiB applies after
+	// base64 encoding, and includes the key and the JSON around the value.
+	maxSize = 382 << 10
 	// waitFor is the duration of a blocking query. A client may not notice a rollback of Consul's
 	// data for that long.
 	waitFor = 30 * time.Second

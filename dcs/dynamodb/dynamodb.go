@@ -85,9 +85,11 @@ func (s *Store) Close() error {
 	return s.Store.Close()
 }
 
-// CreateTable creates the table with on-demand billing if it does not exist, and waits until it is
-// active.
+// CreateTable creates the table with on-demand billing if it does not exist, and waits for up to five
+// minutes until it is active.
 func (s *Store) CreateTable(ctx context.Context) error {
+	ctx, cancel := timectx.With(ctx, s.item.cfg.Clock, 5*time.Minute, "creating the table")
+	defer cancel()
 	err := s.item.do(ctx, "CreateTable", map[string]any{
 		"TableName": s.item.cfg.Table, "BillingMode": "PAY_PER_REQUEST",
 		"KeySchema":            []any{map[string]any{"AttributeName": "name", "KeyType": "HASH"}},
@@ -102,7 +104,9 @@ func (s *Store) CreateTable(ctx context.Context) error {
 				TableStatus string `json:"TableStatus"`
 			} `json:"Table"`
 		}
-		if err := s.item.do(ctx, "DescribeTable", map[string]any{"TableName": s.item.cfg.Table}, &answer); err != nil {
+		err := s.item.do(ctx, "DescribeTable", map[string]any{"TableName": s.item.cfg.Table}, &answer)
+		// DescribeTable is eventually consistent, so it may not find a new table at first.
+		if err != nil && !strings.Contains(err.Error(), "ResourceNotFoundException") {
 			return fmt.Errorf("wait for table %s: %w", s.item.cfg.Table, err)
 		}
 		if answer.Table.TableStatus == "ACTIVE" {

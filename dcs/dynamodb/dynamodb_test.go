@@ -3,7 +3,9 @@ package dynamodb_test
 import (
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -35,6 +37,25 @@ func TestMissingTable(t *testing.T) {
 	require.NoError(t, s.CreateTable(t.Context()))
 	_, err = dcs.Put(t.Context(), s, "/k", nil)
 	require.NoError(t, err)
+}
+
+func TestNewTableMayBeUnknownAtFirst(t *testing.T) {
+	t.Parallel()
+	require.NoError(t, testbed.UseTestCredentials())
+	var described atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.Header.Get("X-Amz-Target"), ".DescribeTable") && described.Add(1) == 1 {
+			http.Error(w, `{"__type":"com.amazonaws.dynamodb.v20120810#ResourceNotFoundException"}`, http.StatusBadRequest)
+			return
+		}
+		_, _ = io.WriteString(w, `{"Table":{"TableStatus":"ACTIVE"}}`)
+	}))
+	defer server.Close()
+	s, err := dynamodb.Open(t.Context(), dynamodb.Config{Table: "pghad", Key: "k", Endpoint: server.URL})
+	require.NoError(t, err)
+	require.NoError(t, s.CreateTable(t.Context()))
+	require.EqualValues(t, 2, described.Load())
+	require.NoError(t, s.Close())
 }
 
 // TestErrorClassification verifies that permanent rejections are distinguished from transient ones.

@@ -100,6 +100,8 @@ type configMap struct {
 
 	mu     sync.Mutex // held by the Wait call that is reading the stream
 	stream atomic.Pointer[stream]
+	// expired is the last version from which the server could not start a watch. It is guarded by mu.
+	expired object.Version
 }
 
 // stream is a watch that stays open across calls to Wait.
@@ -235,7 +237,8 @@ func (m *configMap) Wait(ctx context.Context, known object.Version) (object.Vers
 				return "", nil, ctx.Err()
 			case errors.Is(err, io.EOF): // the server closed the watch
 				continue
-			case event.Object.Code == http.StatusGone: // the history since the known version has been compacted
+			case event.Object.Code == http.StatusGone && known != m.expired: // the history since then has been compacted
+				m.expired = known
 				return m.Read(ctx)
 			}
 			return "", nil, fmt.Errorf("%w: watch: %w", dcs.ErrUnavailable, errors.Join(err, errorOf(event.Object.Message)))
@@ -269,7 +272,8 @@ func (m *configMap) open(ctx context.Context, known object.Version) (*stream, er
 	query := url.Values{
 		"watch": {"1"}, "fieldSelector": {"metadata.name=" + m.cfg.Name}, "timeoutSeconds": {strconv.Itoa(int(watchFor.Seconds()))},
 	}
-	if known != "" {
+	// An object keeps the version of its last write, however old. A watch without one starts with the current object.
+	if known != "" && known != m.expired {
 		query.Set("resourceVersion", string(known))
 	}
 	watching, cancel := context.WithCancel(m.ctx)

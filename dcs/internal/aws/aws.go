@@ -160,13 +160,25 @@ func withoutCredentials(err error) error {
 	return fmt.Errorf("load AWS credentials: %w", err)
 }
 
+// partitionDomains maps the prefixes of regions to their domains, unless that is amazonaws.com. The source
+// is the SDK's partitions.json, which it does not export.
+var partitionDomains = map[string]string{
+	"cn-":      "amazonaws.com.cn",
+	"eusc-":    "amazonaws.eu",
+	"eu-isoe-": "cloud.adc-e.uk",
+	"us-iso-":  "c2s.ic.gov",
+	"us-isob-": "sc2s.sgov.gov",
+	"us-isof-": "csp.hci.ic.gov",
+}
+
 // Host returns the host name of an AWS service in a region.
 func Host(service, region string) string {
-	host := service + "." + region + ".amazonaws.com"
-	if strings.HasPrefix(region, "cn-") {
-		host += ".cn"
+	for prefix, domain := range partitionDomains {
+		if strings.HasPrefix(region, prefix) {
+			return service + "." + region + "." + domain
+		}
 	}
-	return host
+	return service + "." + region + ".amazonaws.com"
 }
 
 // EscapePath escapes a path as request signing requires: everything except letters, digits, "-._~"
