@@ -50,12 +50,13 @@ func (w *Warmer) Recount(ctx context.Context) {
 	}
 }
 
-// uncountedQuery throttles the session to 1,000 reads a second, and lists the tables without a count since
-// the given time. It omits those that autovacuum would not analyze, because their plans might change, and
-// small catalogs.
+// uncountedQuery throttles the session to 1,000 reads a second, and returns a statement for each table
+// without a count since the given time. It omits those that autovacuum would not analyze, because their
+// plans might change, and small catalogs. Without ONLY, PostgreSQL 18 would also analyze a table's children.
 const uncountedQuery = `SET vacuum_cost_delay = 20; SET vacuum_cost_limit = 200; SET vacuum_cost_page_miss = 10;
 SET lock_timeout = '1s';
-SELECT oid::regclass FROM pg_class
+SELECT CASE WHEN current_setting('server_version_num')::int >= 180000 THEN 'ANALYZE ONLY ' ELSE 'ANALYZE ' END || oid::regclass
+FROM pg_class
 WHERE relkind IN ('r', 'm') AND relpersistence = 'p' AND oid <> 'pg_statistic'::regclass
  AND relpages > CASE WHEN oid < 16384 THEN 1024 ELSE 0 END
  AND NOT EXISTS (SELECT FROM pg_options_to_table(reloptions)
@@ -129,7 +130,7 @@ func recountDatabase(ctx context.Context, server client.Server, monitor *pgconn.
 	})
 	tables, err := client.Query(working, conn, fmt.Sprintf(uncountedQuery, since.Unix()))
 	for _, table := range tables {
-		_, failed := client.Query(working, conn, "ANALYZE "+table[0])
+		_, failed := client.Query(working, conn, table[0])
 		if err == nil { // Report the first error, but try the other tables.
 			err = failed
 		}

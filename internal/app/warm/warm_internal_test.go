@@ -128,6 +128,16 @@ JOIN pg_class ON relfilenode = file WHERE oid >= 16384 AND relkind = 'r' AND for
 	require.InDelta(t, 75, l.percent.Load(), 2, "the locked table does not count as warm")
 }
 
+func TestRecountSparesChildrenWithoutAutovacuum(t *testing.T) {
+	t.Parallel()
+	_, server, query := startServer(t)
+	query(`CREATE TABLE parent AS SELECT 1 AS id;
+CREATE TABLE child () INHERITS (parent) WITH (autovacuum_enabled = off); INSERT INTO child VALUES (2)`)
+	query("VACUUM parent") // sets relpages
+	require.NoError(t, recount(t.Context(), server, time.Now().Add(-coldTimeout)))
+	require.Equal(t, [][]string{{"parent"}}, query("SELECT DISTINCT tablename FROM pg_stats WHERE schemaname = 'public'"))
+}
+
 func TestRecountYields(t *testing.T) {
 	t.Parallel()
 	_, server, query := startServer(t)
