@@ -2,6 +2,7 @@ package preflight
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -89,10 +90,15 @@ func checkCertificate(cfg *config.Config, host string, logger *slog.Logger) erro
 		return err
 	}
 	defer credentials.Close()
-	if err := credentials.Verify(); err != nil {
-		return cfg.Problem("api.tls.cert_file", err.Error()+"; use a certificate for "+localnode.HostOf(advertise)+" that is signed by a CA in api.tls.ca_file")
+	err = credentials.Verify()
+	if err == nil {
+		return nil
 	}
-	return nil
+	remedy := "use a certificate for " + localnode.HostOf(advertise) + " that is signed by a CA in api.tls.ca_file"
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok && invalid.Reason == x509.IncompatibleUsage {
+		remedy = "use a certificate with the extended key usages serverAuth and clientAuth"
+	}
+	return cfg.Problem("api.tls.cert_file", err.Error()+"; "+remedy)
 }
 
 // apiWarnings returns the warnings about the api section of the configuration.

@@ -2,6 +2,9 @@ package preflight
 
 import (
 	"context"
+	"crypto/x509"
+	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -12,7 +15,9 @@ import (
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 // idleNode is a node that gives no promises.
@@ -100,4 +105,18 @@ func TestAPIWarnings(t *testing.T) {
 			require.Equal(t, tt.want, got)
 		})
 	}
+}
+
+func TestCertificateForServersOnly(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	ca := testbed.NewAuthority(t, "ca")
+	cert, key := ca.Sign(t, "a", func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} })
+	env := []string{"PGHAD_API_TLS_CLIENT_CERTIFICATES=true"}
+	for name, content := range map[string][]byte{"CA": certs.Encode(ca.Cert), "CERT": cert, "KEY": key} {
+		path := filepath.Join(dir, name)
+		require.NoError(t, os.WriteFile(path, content, 0o600))
+		env = append(env, "PGHAD_API_TLS_"+name+"_FILE="+path)
+	}
+	require.ErrorContains(t, checkCertificate(load(t, dir, env...), "127.0.0.1", quiet), "serverAuth and clientAuth")
 }

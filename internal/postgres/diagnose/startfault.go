@@ -20,7 +20,7 @@ var environmentPatterns = []Pattern{
 	{`.lock" already exists`, pg.ErrPortInUse, "stop the server that uses this socket, or set Config.SocketDir or Config.Port"},
 	{"could not map anonymous shared memory", pg.ErrResources, "lower shared_buffers, or reserve enough huge pages for huge_pages = on (vm.nr_hugepages)"},
 	{"could not create shared memory segment", pg.ErrResources, memoryRemedy},
-	{"could not resize shared memory segment", pg.ErrResources, memoryRemedy},
+	{"could not resize shared memory segment", pg.ErrResources, "free up space in /dev/shm, or enlarge it"},
 	{"could not create semaphores", pg.ErrResources, "raise kernel.sem or lower max_connections; with systemd, set RemoveIPC=no"},
 	{"insufficient file descriptors", pg.ErrResources, "raise the open file limit (ulimit -n)"},
 	{"could not fork", pg.ErrResources, "raise the process limit (ulimit -u, or TasksMax in the systemd unit)"},
