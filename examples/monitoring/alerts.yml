@@ -3,9 +3,10 @@ groups:
   - name: pghad
     rules:
       - alert: PghadNoPrimary
+        # A standby cluster has a leader instead of a primary.
         # The second clause covers a cluster in which no node responds, unless it was removed from prometheus.yml.
         expr: |
-          max by (scope) (patroni_primary) == 0
+          max by (scope) (patroni_primary) == 0 unless on (scope) patroni_standby_leader == 1
           or max by (scope) (max_over_time(patroni_primary[1w]) and on (job, instance) up) unless on (scope) patroni_primary
         for: 1m
         labels: {severity: critical}
@@ -66,7 +67,9 @@ groups:
           description: "The node has stopped replicating. Run `pghad why`, and decide which data to keep."
 
       - alert: PghadStoreAway
-        expr: time() - patroni_dcs_last_seen > 60
+        # A starting agent reports 0 until it has read the store.
+        expr: time() - patroni_dcs_last_seen > 30
+        for: 30s
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }}: {{ $labels.name }} cannot reach the store"

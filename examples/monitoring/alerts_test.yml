@@ -25,6 +25,16 @@ tests:
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 25m30s, exp_samples: []}
       - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 2h, exp_samples: []}
 
+  - name: a standby cluster with a starting agent raises no alert
+    interval: 15s
+    input_series:
+      - {series: 'patroni_primary{scope="orders",name="a"}', values: 0x40}
+      - {series: 'patroni_standby_leader{scope="orders",name="a"}', values: 1x40}
+      - {series: 'patroni_dcs_last_seen{scope="orders",name="b"}', values: 0+15x19 0 315+15x19}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 5m, exp_samples: []}
+      - {expr: 'count(ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: []}
+
   - name: the primary fails and another node takes over
     interval: 15s
     input_series:
