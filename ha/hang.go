@@ -24,9 +24,10 @@ var errHung = errors.New("the primary is hung")
 
 // hangDetector is the primary's side of the comparison. It belongs to one term.
 type hangDetector struct {
-	// due is when the self-check becomes overdue. It is nil while the leader must keep its role.
-	due     atomic.Pointer[time.Time]
-	overdue chan struct{} // wakes watchForHang
+	due     atomic.Pointer[time.Time] // when the self-check becomes overdue; nil while the detector is off
+	mayAct  atomic.Bool               // see lead.State.MayHandOver
+	shared  atomic.Pointer[time.Time] // when the members last hung together with this node
+	overdue chan struct{}             // wakes watchForHang
 }
 
 func (d *hangDetector) isOverdue(now time.Time) bool {
@@ -34,15 +35,21 @@ func (d *hangDetector) isOverdue(now time.Time) bool {
 	return due != nil && now.After(*due)
 }
 
-// armHangDetector sets the time at which the self-check becomes overdue. It disables the detector if the
-// leader must keep its role.
-func (l *leader) armHangDetector(mayHandOver bool) {
+// wasShared reports whether the members have hung together with this node in the given time.
+func (d *hangDetector) wasShared(now time.Time, within time.Duration) bool {
+	at := d.shared.Load()
+	return at != nil && now.Sub(*at) < within
+}
+
+// armHangDetector sets the time at which the self-check of a serving primary becomes overdue.
+func (l *leader) armHangDetector(serves, mayHandOver bool) {
 	term := l.activeTerm
 	var due *time.Time
-	if mayHandOver && l.cfg.Timing.Hang > 0 && l.cfg.Postgres.Supports(pg.FeatureProgress) {
+	if serves && l.cfg.Timing.Hang > 0 && l.cfg.Postgres.Supports(pg.FeatureProgress) {
 		due = new(term.state.Passed().Add(l.cfg.Timing.Observe + l.cfg.Timing.AskEvery()))
 	}
 	term.hang.due.Store(due)
+	term.hang.mayAct.Store(mayHandOver)
 }
 
 // watchForHang abandons the write lease if the server hangs. It returns when the term ends.
@@ -54,7 +61,7 @@ func (l *leader) watchForHang(term *activeTerm) {
 			return
 		}
 		l.awaitTurn("hang detector")
-		if err := l.confirmHang(term); err != nil {
+		if err := l.confirmHang(term); err != nil && term.hang.mayAct.Load() {
 			term.writeLease.Abandon(fmt.Errorf("%w: %w: %w", ErrResigned, errHung, err))
 			l.cfg.Logger.ErrorContext(term.ctx, "giving up the leadership, because this node has made no progress while its standbys have",
 				"duration", l.cfg.Timing.Hang, "error", err, "hint", "raise timing.hang if such pauses are normal here")
@@ -83,8 +90,9 @@ func (l *leader) confirmHang(term *activeTerm) (hang error) {
 		wait.Wait()
 		<-ctx.Done()
 		cancel()
-		// A stall of all hosts also blocks the loop. Letting the write lease expire would only end the sessions.
+		// After a stall of all hosts, a failover would only end the sessions. Such a stall can block the loop too.
 		if hang != nil && membersHangToo {
+			term.hang.shared.Store(new(l.cfg.Clock.Now()))
 			l.watchdog.note()
 		}
 		// The members must respond in every further check. After a stall of all hosts, one disk is the last to recover.
@@ -106,6 +114,7 @@ type comparison struct {
 	term    uint64    // the term in which this node could vote for a replacement, or zero
 	checked time.Time // when the last check began
 	found   progress  // its result
+	since   time.Time // when the first of the consecutive checks with that result began
 }
 
 // progress is the result of a member's check.
@@ -134,11 +143,29 @@ func (c *comparison) answer(ask PromiseRequest) Promise {
 	defer c.mu.Unlock()
 	signal(c.asked)
 	found := progressUnknown
-	if c.cfg.Clock.Since(c.checked) < 3*c.cfg.Timing.AskEvery() {
+	if c.isRecent(c.cfg.Clock.Now()) {
 		found = c.found
 	}
+	// A disk that is merely slow must not excuse a hung primary, because this node could replace it.
+	hangs := found == progressNone && c.checked.Sub(c.since) >= c.cfg.Timing.Hang
 	couldVote := ask.Term == c.term && ask.Member == c.member
-	return Promise{Member: c.member, Given: couldVote && found == progressMade, Hung: found == progressNone}
+	return Promise{Member: c.member, Given: couldVote && found == progressMade, Hung: hangs}
+}
+
+// isRecent reports whether the last check still counts. The caller holds mu.
+func (c *comparison) isRecent(now time.Time) bool {
+	return now.Sub(c.checked) < 3*c.cfg.Timing.AskEvery()
+}
+
+// note records the result of a check.
+func (c *comparison) note(began time.Time, found progress) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if found != c.found || !c.isRecent(began) {
+		c.since = began
+	}
+	c.checked = began
+	c.found = found
 }
 
 // watch runs the requested checks until ctx is done.
@@ -151,11 +178,7 @@ func (c *comparison) watch(ctx context.Context) {
 		}
 		c.awaitTurn("comparison with the primary")
 		began := c.cfg.Clock.Now()
-		found := c.check(ctx)
-		c.mu.Lock()
-		c.checked = began
-		c.found = found
-		c.mu.Unlock()
+		c.note(began, c.check(ctx))
 	}
 }
 

@@ -47,6 +47,28 @@ func TestMemberIsHealthyOnlyIfItsWriteHasFinished(t *testing.T) {
 	})
 }
 
+func TestMemberHangsOnlyAfterTheConfiguredTime(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		member := comparison{env: slowServer{}.env()}
+		timing := member.cfg.Timing
+		hangsAfter := func(checks int, found progress) bool {
+			for range checks {
+				member.note(time.Now(), found)
+				time.Sleep(timing.AskEvery())
+			}
+			return member.answer(PromiseRequest{}).Hung
+		}
+		enough := int(timing.Hang/timing.AskEvery()) + 1
+		require.False(t, hangsAfter(enough-1, progressNone))
+		require.False(t, hangsAfter(1, progressUnknown), "a slow disk has completed a write")
+		require.False(t, hangsAfter(enough-1, progressNone))
+		require.True(t, hangsAfter(1, progressNone))
+		time.Sleep(time.Minute)
+		require.False(t, hangsAfter(1, progressNone), "nothing is known about the time between the checks")
+	})
+}
+
 func TestHungPrimaryKeepsItsLockUnlessSuspended(t *testing.T) {
 	t.Parallel()
 	for _, failure := range []error{nil, errors.New("a process is still running")} {

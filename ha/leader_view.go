@@ -40,6 +40,7 @@ func (l *leader) view(v observation) lead.View {
 		Lasts:        lasts,
 		Suspended:    term.writeLease.Suspended(),
 		LosesPackets: term.writeLease.LosesPackets(),
+		AllHung:      term.hang.wasShared(l.cfg.Clock.Now(), l.cfg.Timing.TTL/2),
 		Deserted:     term.departures.Deserted(),
 		PromisedNext: l.coordinator.Pledged(term.Office),
 		Futile:       term.futile,

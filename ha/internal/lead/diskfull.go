@@ -61,8 +61,8 @@ func (d *FullDisk) mustResign(v View) bool {
 // no such member, the primary continues. The mayHandOver argument is State.MayHandOver.
 func (d *FullDisk) shouldSwitchOver(v View, mayHandOver bool) bool {
 	// A query whose temporary file takes the last space fails and releases it at once. If nothing is
-	// released, waiting only prolongs the outage.
-	isExhausted := mayHandOver && !d.none.IsZero() && v.Now.Sub(d.none) >= v.Timing.Observe*3/4
+	// released, the primary waits only until a replica that is just as full has reported that.
+	isExhausted := mayHandOver && !d.none.IsZero() && v.Now.Sub(d.none) > v.Timing.Observe
 	staysFull := isExhausted || v.Server.DiskFull != "" && v.Now.Sub(d.since) >= v.Timing.TTL/2
 	isPossible := v.SwitchoverTarget != "" && !v.Maintenance
 	backsOff := d.tries.Reason(v.Now) != ""

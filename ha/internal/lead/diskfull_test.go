@@ -49,7 +49,7 @@ func TestExhaustedDiskSwitchesOverSooner(t *testing.T) {
 		failovers int
 		after     time.Duration
 	}{
-		"nothing is released":          {noSpace: func(int) bool { return true }, after: 3 * step},
+		"nothing is released":          {noSpace: func(int) bool { return true }, after: 5 * step},
 		"little space is left":         {noSpace: func(int) bool { return false }, after: 5 * time.Second},
 		"failing queries release some": {noSpace: func(step int) bool { return step%3 > 0 }, after: 5 * time.Second},
 		"the leader backs off":         {noSpace: func(int) bool { return true }, failovers: 5, after: 5 * time.Second},

@@ -72,3 +72,17 @@ func TestForeignShutdownIsFinished(t *testing.T) {
 		require.Equal(t, tc.finishes, n.state.Step(n.view, checked).Action == lead.FinishShutdown, name)
 	}
 }
+
+func TestPrimaryOutlastsAStallOfAllHosts(t *testing.T) {
+	t.Parallel()
+	n := serving()
+	n.view.AllHung = true
+	failed := lead.Done{lead.TryWrite: context.DeadlineExceeded}
+	n.step()
+	for range 60 {
+		n.view.Now = n.view.Now.Add(time.Second)
+		require.NotEqual(t, lead.Resign, n.state.Step(n.view, failed).Action)
+	}
+	n.view.AllHung = false
+	require.Equal(t, lead.Resign, n.state.Step(n.view, failed).Action)
+}

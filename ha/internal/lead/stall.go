@@ -14,7 +14,12 @@ import (
 type acks struct {
 	highest pg.LSN    // the highest position that enough standbys have flushed
 	since   time.Time // when it last advanced, if WAL is waiting for acknowledgment; otherwise zero
+	mark    pg.LSN    // highest, as of flowed
+	flowed  time.Time // when highest last passed mark by goodFlow
 }
+
+// goodFlow is more WAL than a link that loses many packets delivers in two observation intervals.
+const goodFlow = 64 << 10
 
 func (a *acks) note(v View) {
 	// Commits wait for the standbys in the server's setting. While a quorum change is unfinished, the
@@ -44,6 +49,10 @@ func (a *acks) note(v View) {
 		a.since = v.Now
 	}
 	a.highest = max(a.highest, acked)
+	if a.highest >= a.mark+goodFlow {
+		a.mark = a.highest
+		a.flowed = v.Now
+	}
 }
 
 // Stalled returns how long commits have been blocked because too few members are flushing WAL.
@@ -57,8 +66,10 @@ func (s *State) Stalled(now time.Time) time.Duration {
 // mustYield reports whether commits are stalled or crawl, and another node could do better.
 func (s *State) mustYield(v View) bool {
 	stalls := s.Stalled(v.Now) >= 2*v.Timing.Observe
-	// Slow responses alone could be due to load, which a failover would only move. Retransmissions are not.
-	crawls := v.LosesPackets && s.MayHandOver(v)
+	// Slow responses alone could be due to load, which a failover would only move. Retransmissions are not,
+	// unless the WAL itself fills the link.
+	fillsLink := v.Now.Sub(s.acks.flowed) < 2*v.Timing.Observe
+	crawls := v.LosesPackets && !fillsLink && s.MayHandOver(v)
 	return v.Replacement != "" && (stalls || crawls) && !v.Maintenance
 }
 

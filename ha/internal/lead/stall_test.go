@@ -45,6 +45,7 @@ func TestPrimaryThatLosesPacketsHandsOver(t *testing.T) {
 	t.Parallel()
 	for name, change := range map[string]func(*lead.View){
 		"":                       func(*lead.View) {},
+		"WAL fills the link":     func(v *lead.View) { v.Server.Flushed, v.Server.Senders[0].Flush = 2<<20, 1<<20 },
 		"it is only slow":        func(v *lead.View) { v.LosesPackets = false },
 		"no node would do well":  func(v *lead.View) { v.Replacement = "" },
 		"no successor is fit":    func(v *lead.View) { v.HasSuccessor = false },

@@ -122,6 +122,7 @@ func (v View) awaited(next stored.Member) string {
 		{"role", before.Role != next.Role},
 		{"state", before.State != next.State},
 		{"sessions", before.SessionFailure.Code != next.SessionFailure.Code},
+		{"full disk", before.NoRoom != next.NoRoom},
 		{"question to the leader", before.Rejoin != next.Rejoin},
 		{"incarnation", before.Incarnation != next.Incarnation},
 		{"preserved data", (before.Preserved == "") != (next.Preserved == "")},

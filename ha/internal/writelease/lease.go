@@ -44,7 +44,7 @@ type Lease struct {
 	// unanswered is, for each member that has answered in this term, when the first heartbeat after its
 	// last answer was sent. It is zero if none has been.
 	unanswered  map[quorum.Member]time.Time
-	resent      map[quorum.Member]uint16 // a bit for each of the last answers; see peer.Promise.Resent
+	links       map[quorum.Member]link
 	peers       []peer.Peer
 	healthy     bool // the server was healthy at the last observation
 	maintenance bool
@@ -86,7 +86,7 @@ func New(locker *lock.Locker, lease *lock.Lease, recorded quorum.Config, request
 		promises:   map[quorum.Member]promised{},
 		long:       longPromises{by: map[quorum.Member]promised{}},
 		unanswered: map[quorum.Member]time.Time{},
-		resent:     map[quorum.Member]uint16{},
+		links:      map[quorum.Member]link{},
 		brief:      brief,
 	}
 	w.Renewed(lease, recorded, request)
@@ -369,13 +369,14 @@ func (w *Lease) ask(ctx context.Context, peers peer.Peers, q peerRequest, window
 	// The promise is measured from before the request. Measured from the response, it would expire
 	// on the member first, and another node could be elected while this one still accepts writes.
 	sent := w.clocks.Now()
+	began := w.clocks.Clock.Now()
 	promise, err := peers.AskPromise(ctx, q.peer, q.ask)
 	// A failed request does not count. The member may be cut off from this node and free to vote.
 	if err != nil {
 		w.log.DebugContext(ctx, "promise request failed", "member", m.String(), "error", err)
 		return false
 	}
-	w.noteAnswer(m, promise.Resent)
+	w.noteAnswer(m, began, promise.Resent)
 	if !promise.Given || promise.Member != m {
 		w.log.DebugContext(ctx, "promise refused", "member", m.String(), "why", promise.Why)
 		return false

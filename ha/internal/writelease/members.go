@@ -25,25 +25,37 @@ func (w *Lease) noteHeartbeat(m quorum.Member) {
 }
 
 // noteAnswer records that a member has answered, whether with a promise or with a refusal.
-func (w *Lease) noteAnswer(m quorum.Member, resent bool) {
+func (w *Lease) noteAnswer(m quorum.Member, sent time.Time, resent bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.unanswered[m] = time.Time{}
-	w.resent[m] <<= 1
-	if resent {
-		w.resent[m] |= 1
+	l := w.links[m]
+	if sent.Before(l.recovered) {
+		return // One interruption delays all the requests that are under way, and must count only once.
 	}
+	l.resent <<= 1
+	if resent {
+		l.resent |= 1
+		l.recovered = w.clocks.Clock.Now()
+	}
+	w.links[m] = l
+}
+
+// link describes the packet loss between the primary and a member.
+type link struct {
+	resent    uint16    // a bit for each of the last requests; see peer.Promise.Resent
+	recovered time.Time // when a resent request was last answered
 }
 
 // LosesPackets reports whether fewer members than a commit needs have a sound link to this node.
 func (w *Lease) LosesPackets() bool {
 	// Of 16 requests, a link that loses half of its packets resends 8, and one that loses 5% resends 1.
-	const tooMany = 5
+	const tooMany = 4
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	sound := 0
 	for _, m := range w.claims[0].Members {
-		if bits.OnesCount16(w.resent[m]) < tooMany {
+		if bits.OnesCount16(w.links[m].resent) < tooMany {
 			sound++
 		}
 	}

@@ -183,3 +183,21 @@ func TestOnlyLossOnEveryNeededLinkCounts(t *testing.T) {
 		require.False(t, w.LosesPackets(), name)
 	}
 }
+
+func TestOneInterruptionIsNoPacketLoss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, _ := newTestLease(t, 1)
+		healed := make(chan struct{})
+		for range 12 {
+			w.AskBriefly(t.Context(), peersFunc(func(ask peer.PromiseRequest) peer.Promise {
+				<-healed
+				return peer.Promise{Member: ask.Member, Resent: true}
+			}), time.Minute, func(f func()) { go f() })
+			time.Sleep(250 * time.Millisecond)
+		}
+		close(healed)
+		synctest.Wait()
+		require.False(t, w.LosesPackets())
+	})
+}
