@@ -26,8 +26,8 @@ var (
 )
 
 // listener limits the number of open connections and the connection rate, per address and in total.
-// When it is full, it evicts the oldest connection that has not sent a complete request yet, or else
-// the one that has been idle longest. Accept fails only after Close.
+// When it is full, it evicts a connection that is waiting for a request; see victim. Accept fails only
+// after Close.
 //
 // Connections that use GET /watch have a separate limit, so that applications cannot crowd out
 // heartbeats and health checks.
@@ -94,19 +94,33 @@ func (l *listener) enter(c *trackedConn) (evicted *trackedConn, ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if full := l.open[c.source] >= l.maxPerAddress; full || l.all >= l.most {
-		evictable := slices.Concat(l.awaitingRequest, l.idle)
-		n := slices.IndexFunc(evictable, func(s *trackedConn) bool { return !full || s.source == c.source })
-		if n < 0 {
+		if evicted = l.victim(func(s *trackedConn) bool { return !full || s.source == c.source }); evicted == nil {
 			return nil, false
 		}
-		evicted = evictable[n]
 		l.remove(evicted)
 	}
 	l.all++
 	l.open[c.source]++
 	l.awaitingRequest = append(l.awaitingRequest, c)
 	c.counted = true
+	c.since = l.limiter.clock.Now()
 	return evicted, true
+}
+
+// evictionGrace is the time in which a client normally sends its first request, and its next heartbeat.
+const evictionGrace = time.Second
+
+// victim returns the eligible connection to evict, or nil. It prefers those that have been silent for
+// longer than evictionGrace, because any other may be a health check in its TLS handshake. After that, it
+// prefers connections that have never sent a request. The caller must hold mu.
+func (l *listener) victim(eligible func(*trackedConn) bool) *trackedConn {
+	waiting := slices.DeleteFunc(slices.Concat(l.awaitingRequest, l.idle), func(c *trackedConn) bool { return !eligible(c) })
+	if len(waiting) == 0 {
+		return nil
+	}
+	now := l.limiter.clock.Now()
+	silent := slices.IndexFunc(waiting, func(c *trackedConn) bool { return now.Sub(c.since) > evictionGrace })
+	return waiting[max(silent, 0)]
 }
 
 // admitWatcher moves a connection from the general limits to the limit for watchers. It returns
@@ -161,8 +175,9 @@ type trackedConn struct {
 	net.Conn
 	listener *listener
 	source   netip.Addr
-	counted  bool // currently counted; guarded by listener.mu
-	watcher  bool // counted as a watcher instead; guarded by listener.mu
+	since    time.Time // when it began to wait for a request; guarded by listener.mu
+	counted  bool      // currently counted; guarded by listener.mu
+	watcher  bool      // counted as a watcher instead; guarded by listener.mu
 }
 
 // Close implements net.Conn.
@@ -199,6 +214,7 @@ func trackIdle(conn net.Conn, state http.ConnState) {
 	defer c.listener.mu.Unlock()
 	c.listener.markActive(c)
 	if c.counted {
+		c.since = c.listener.limiter.clock.Now()
 		c.listener.idle = append(c.listener.idle, c)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -162,7 +163,7 @@ func TestServerLimitsConnections(t *testing.T) {
 // out any address, and that connections with one are kept.
 func TestIdleConnectionsAreEvicted(t *testing.T) {
 	t.Parallel()
-	server := listen(t, ServerConfig{maxConnections: 16}) // 4 per address
+	server := listen(t, ServerConfig{maxConnections: 16, clock: clock.NewMock()}) // 4 per address
 	serve(t, server, alwaysPromise)
 	from := func(last byte) net.Conn {
 		dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, last)}}
@@ -185,6 +186,31 @@ func TestIdleConnectionsAreEvicted(t *testing.T) {
 		require.Equal(t, 200, talk(from(30)), "another address")
 		require.Equal(t, 200, talk(from(10)), "the same address")
 		require.Equal(t, 200, talk(good))
+	}
+}
+
+func TestLeakedConnectionsAreEvictedBeforeNewOnes(t *testing.T) {
+	t.Parallel()
+	clk := clock.NewMock()
+	server := listen(t, ServerConfig{maxConnections: 16, clock: clk}) // 4 per address
+	serve(t, server, alwaysPromise)
+	talk := func(conn net.Conn) {
+		_, err := io.WriteString(conn, rawPromiseRequest(wireBody))
+		require.NoError(t, err)
+		require.Equal(t, 200, status(t, conn))
+	}
+	for range 4 {
+		talk(dial(t, server))
+	}
+	require.Eventually(t, func() bool {
+		server.listener.mu.Lock()
+		defer server.listener.mu.Unlock()
+		return len(server.listener.idle) == 4
+	}, time.Minute, time.Millisecond)
+	clk.Add(2 * evictionGrace)
+	checks := []net.Conn{dial(t, server), dial(t, server), dial(t, server)}
+	for _, check := range slices.Backward(checks) { // The last has been accepted after the others.
+		talk(check)
 	}
 }
 

@@ -46,12 +46,13 @@ var dialer = net.Dialer{
 // Proxy forwards connections. All exported fields are required.
 type Proxy struct {
 	Cluster    interface{ View() watch.View }
-	MaxWaiting int           // limits the connections that have no server yet
+	MaxWaiting int           // limits the connections that wait for a server, and separately the silent ones
 	MaxWait    time.Duration // limits the time until a connection has a server
 	Logger     *slog.Logger
 
 	waiting, open, accepted, rejected, replaced atomic.Int64
 
+	silent          silentClients
 	lastFailure     atomic.Pointer[failure] // nil if the last attempt to connect has succeeded
 	holds, refusals warning
 }
@@ -179,20 +180,18 @@ func (e refusalError) Error() string { return "pghad proxy: " + string(e) }
 
 // hold waits for a server. It keeps reading from the client into early, in order to notice if it leaves.
 func (p *Proxy) hold(ctx context.Context, client *net.TCPConn, early *bytes.Buffer) (*upstream, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, p.MaxWait, refusalError("no primary has accepted the connection within "+p.MaxWait.String()))
+	defer cancel()
+	header, err := p.silent.readHeader(client, p.MaxWaiting, p.MaxWait)
+	if err != nil {
+		return nil, err
+	}
+	if binary.BigEndian.Uint32(header[4:]) == cancelCode { // Its session is on the last known primary, even during a drain.
+		return p.connect(ctx, p.Cluster.View().Primary.Address, header)
+	}
 	defer p.waiting.Add(-1)
 	if p.waiting.Add(1) > int64(p.MaxWaiting) {
 		return nil, refusalError("too many connections are waiting for a primary")
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, p.MaxWait, refusalError("no primary has accepted the connection within "+p.MaxWait.String()))
-	defer cancel()
-	header := make([]byte, headerSize)
-	_ = client.SetReadDeadline(time.Now().Add(p.MaxWait)) // It fails only if reading does too.
-	if _, err := io.ReadFull(client, header); err != nil {
-		return nil, err
-	}
-	_ = client.SetReadDeadline(time.Time{})
-	if binary.BigEndian.Uint32(header[4:]) == cancelCode { // Its session is on the last known primary, even during a drain.
-		return p.connect(ctx, p.Cluster.View().Primary.Address, header)
 	}
 	var reader sync.WaitGroup
 	reader.Go(func() {

@@ -147,13 +147,34 @@ func TestWaitingIsBounded(t *testing.T) {
 	f.dial(startup)
 	impatient := f.dial(startup)
 	f.awaitMetric("waiting_connections 2")
-	require.Contains(t, f.readRest(f.dial("")), "57P03")
+	require.Contains(t, f.readRest(f.dial(startup)), "57P03")
+	f.dial(cancelRequest)
+	f.expect(f.keep(f.a.Accept()), cancelRequest)
 	require.NoError(t, impatient.Close())
 	f.awaitMetric("waiting_connections 1")
 
 	f = start(t, 100*time.Millisecond)
 	f.readRest(f.dial(startup))
 	f.awaitMetric("waiting_connections 0")
+}
+
+func TestSilentConnectionsLockNobodyOut(t *testing.T) {
+	t.Parallel()
+	f := start(t, time.Hour)
+	f.report(f.a, watch.Open, nil)
+	closed := make(chan struct{}, 5)
+	for range cap(closed) {
+		silent := f.dial("")
+		go func() {
+			_, _ = silent.Read(make([]byte, 1))
+			closed <- struct{}{}
+		}()
+	}
+	for range cap(closed) - f.proxy.MaxWaiting {
+		<-closed
+	}
+	f.dial(startup)
+	f.expect(f.keep(f.a.Accept()), startup)
 }
 
 // awaitLog waits for a line of the log that matches a pattern.
@@ -179,7 +200,7 @@ func TestLogExplainsRefusalsAtABoundedRate(t *testing.T) {
 	f.awaitMetric("waiting_connections 2")
 	began := time.Now()
 	for range 20 {
-		f.readRest(f.dial(""))
+		f.readRest(f.dial(startup))
 	}
 	f.awaitLog("WARN.*refused.*" + f.a.Addr().String())
 	require.LessOrEqual(t, strings.Count(f.log.String(), "refused"), 1+int(time.Since(began)/(10*time.Second)))
