@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -102,7 +103,7 @@ func TestSecretsAndRowsStayPrivate(t *testing.T) {
 
 func plantSecrets(t *testing.T) secretSite {
 	t.Helper()
-	s := secretSite{site: newSite(t, "127.78.41")}
+	s := secretSite{site: newSite(t, "127.78.43")}
 	archive := filepath.Join(s.Dir, "archive")
 	require.NoError(t, s.Account.MakeDir(archive))
 	settings := strings.NewReplacer("DIR", archive, "BIN", testbed.NeedPostgres(t)).Replace(plantedSettings)
@@ -163,7 +164,17 @@ func (s secretSite) changeRecord() {
 	s.awaitList("n1", "the overridden rules", func(v view.View) bool {
 		return slices.ContainsFunc(v.CodedProblems, func(w pg.Warning) bool { return w.Code == string(warn.HBAOverridden) })
 	})
+	reloads := func() int {
+		return strings.Count(s.readFile(s.Log("n2")), `msg="configuration is in effect" reason=file`)
+	}
+	before := reloads()
 	require.True(s.t, s.command("n1", "reload"))
+	s.until("n2 to read its file before it changes", func() error {
+		if reloads() == before {
+			return errors.New("the reload is pending")
+		}
+		return nil
+	})
 	text := strings.Replace(s.readFile(s.File("n2")), "  hba:\n", "  hba:\n    - host all all 192.0.2.2/32 reject\n", 1)
 	require.NoError(s.t, os.WriteFile(s.File("n2"), []byte(text), 0o666))
 	require.False(s.t, s.command("n1", "reload"))
@@ -172,17 +183,19 @@ func (s secretSite) changeRecord() {
 
 // causeErrors makes PostgreSQL log a row at every severity that a client can cause.
 func (s secretSite) causeErrors() {
-	app := func(statement string) error {
-		_, err := s.Run("n1", "psql", "--app", "-c", statement)
-		return err
-	}
-	require.NoError(s.t, app("CREATE TABLE IF NOT EXISTS customer AS SELECT 'Planted' || '-row' AS email; SELECT pg_sleep(0.1)"))
+	s.repeat("n1", "psql", "--app", "-c", "CREATE TABLE IF NOT EXISTS customer AS SELECT 'Planted' || '-row' AS email; SELECT pg_sleep(0.1)")
 	for _, statement := range []string{
 		"SET exit_on_error = on; SELECT email::int FROM customer",
 		"DO $$DECLARE e text := (TABLE customer); BEGIN RAISE LOG '%', e; RAISE WARNING '%', e; RAISE 'x' USING HINT = e, DETAIL = e; END$$",
 		"SELECT email::int FROM customer",
 	} {
-		require.ErrorContains(s.t, app(statement), "Planted-row")
+		s.until("an error with the row", func() error { // On a busy host, the login can time out.
+			_, err := s.Run("n1", "psql", "--app", "-c", statement)
+			if err == nil || !strings.Contains(err.Error(), "Planted-row") {
+				return errors.Join(errors.New("the statement has not failed with the row"), err)
+			}
+			return nil
+		})
 	}
 }
 
@@ -249,7 +262,11 @@ func (s secretSite) searchFiles() {
 			case info.IsDir() && path != dir && info.Mode()&0o001 == 0:
 				return fs.SkipDir
 			case info.Mode().IsRegular() && info.Mode()&0o004 != 0:
-				s.search(path, s.readFile(path))
+				text, err := os.ReadFile(path)
+				s.search(path, string(text))
+				if !errors.Is(err, fs.ErrNotExist) {
+					return err
+				}
 			}
 			return nil
 		}))
