@@ -22,7 +22,7 @@ func NewReading(records stored.Cluster, now time.Time, maxLag uint64) clustersta
 }
 
 // pingTimeout is the timeout for a ping of a PostgreSQL server.
-const pingTimeout = 1500 * time.Millisecond
+const pingTimeout = 1200 * time.Millisecond
 
 // errPingTimeout is the cause of a ping that timed out.
 var errPingTimeout = fmt.Errorf("no response within %s", pingTimeout)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/spf13/cobra"
 
@@ -23,6 +25,7 @@ import (
 	"github.com/pghad/pghad/internal/input/yamldoc"
 	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/timectx"
 )
 
 // clientFlags select the cluster and the output format. An empty flag leaves the setting to the
@@ -181,8 +184,43 @@ func (c *client) records(ctx context.Context) (stored.Cluster, error) {
 	return records, nil
 }
 
+// glance is like records, for a command that only shows them. An operator runs such commands during an
+// incident, so it gives up soon after the first timeout, and looks for the cause while it waits.
+func (c *client) glance(ctx context.Context) (stored.Cluster, error) {
+	var early sync.WaitGroup
+	defer early.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	diagnosis := sync.OnceValue(func() string { return c.diagnose(ctx) })
+	early.Go(func() {
+		if timectx.Pause(ctx, c.cfg.Timing.Request/4) == nil {
+			diagnosis()
+		}
+	})
+	brief, stop := context.WithTimeout(ctx, c.cfg.Timing.Request*5/4)
+	defer stop()
+	records, err := stores.ReadFromAnyEndpoint(brief, c.cfg, c.store)
+	if err != nil {
+		return records, c.withAdvice(err, diagnosis())
+	}
+	return records, nil
+}
+
+// diagnose returns a likely reason why the store does not respond, or "".
+func (c *client) diagnose(ctx context.Context) string {
+	if c.cfg.DCS.Type != config.StoreEmbedded {
+		return ""
+	}
+	return embedded.Diagnose(ctx, c.cfg)
+}
+
 // storeError wraps an error from reading the store with a hint for the operator.
 func (c *client) storeError(ctx context.Context, err error) error {
+	return c.withAdvice(err, c.diagnose(ctx))
+}
+
+// withAdvice is storeError with the result of diagnose.
+func (c *client) withAdvice(err error, diagnosis string) error {
 	place := c.cfg.DCS.Type
 	look := "check that it is running and reachable from this host"
 	if endpoints := embedded.Current(c.cfg).DCS.Endpoints; len(endpoints) > 0 {
@@ -190,12 +228,7 @@ func (c *client) storeError(ctx context.Context, err error) error {
 		look = "check that the store is running and that dcs.endpoints is correct"
 	}
 	expired := preflight.ExpiredStoreCertificate(c.cfg)
-	switch {
-	case expired != "":
-		look = expired
-	case c.cfg.DCS.Type == config.StoreEmbedded:
-		look = embedded.Diagnose(ctx, c.cfg)
-	}
+	look = cmp.Or(expired, diagnosis, look)
 	text := fmt.Sprintf("could not read cluster %s from %s: %s", c.cfg.Cluster, place, reasonOf(err))
 	needsHint := expired != "" || !errors.Is(err, dcs.ErrDenied) // a store that denies access is reachable
 	if needsHint && !strings.HasSuffix(text, look) {             // The store's error may end with the same advice.

@@ -108,6 +108,8 @@ func (a *app) findServers(ctx context.Context, flags connectFlags) (*client, con
 		return nil, connect.Servers{}, err
 	}
 	defer c.close()
-	servers, err := connect.Find(ctx, a.session(c, false), c.cfg, flags.Target)
+	session := a.session(c, false)
+	session.Records = c.glance
+	servers, err := connect.Find(ctx, session, c.cfg, flags.Target)
 	return c, servers, err
 }

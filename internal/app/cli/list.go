@@ -106,7 +106,7 @@ func (a *app) read(ctx context.Context, flags readerFlags, r reader) error {
 
 // readOnce reads the records and displays them.
 func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFlags) error {
-	records, err := c.records(ctx)
+	records, err := c.glance(ctx)
 	if err != nil {
 		if r.probes && ctx.Err() == nil {
 			if status := clusterview.WithoutStore(ctx, c.options); status != "" {
@@ -118,10 +118,11 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 		}
 		return err
 	}
-	reading := clusterview.Inspect(ctx, c.cfg, c.store, records)
+	inspect := clusterview.Inspect
 	if r.probes {
-		reading.Probe(ctx, "", clusterview.Ping)
+		inspect = clusterview.InspectAndProbe
 	}
+	reading := inspect(ctx, c.cfg, c.store, records)
 	result, write := r.show(c.cfg.Namespace, c.cfg.Cluster, reading)
 	if c.json {
 		err = a.printJSON(result)

@@ -45,8 +45,7 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 	if err != nil {
 		return err // Without the configuration, the secrets are unknown.
 	}
-	run := func(ctx context.Context, command string, out io.Writer) error {
-		args := []string{command}
+	run := func(ctx context.Context, out io.Writer, args ...string) error {
 		if file != "" {
 			args = append(args, "-c", file)
 		}
@@ -55,7 +54,7 @@ func (a *app) runReport(ctx context.Context, file, path string) error {
 		}
 		return nil
 	}
-	r := bugreport.Collect(ctx, cfg, bugreport.Sources{File: file, Version: versionText(), Run: run, Inspect: a.inspector(file)})
+	r := bugreport.Collect(ctx, cfg, bugreport.Sources{File: file, Version: versionText(), Run: run, Inspect: a.inspectorWith(file, (*client).glance)})
 	if ctx.Err() != nil {
 		return task.StopReason(ctx)
 	}

@@ -12,14 +12,17 @@ import (
 )
 
 // inspector returns the Inspector for the node with the given configuration file.
-func (a *app) inspector(file string) task.Inspector {
+func (a *app) inspector(file string) task.Inspector { return a.inspectorWith(file, (*client).records) }
+
+// inspectorWith is like inspector, but uses the given function to read the records.
+func (a *app) inspectorWith(file string, read func(*client, context.Context) (stored.Cluster, error)) task.Inspector {
 	return func(ctx context.Context, inspect func(*config.Config, dcs.Store, stored.Cluster) error) error {
 		c, err := a.open(ctx, clientFlags{file: file, output: "table"})
 		if err != nil {
 			return err
 		}
 		defer c.close()
-		records, err := c.records(ctx)
+		records, err := read(c, ctx)
 		if err != nil {
 			return err
 		}

@@ -19,8 +19,9 @@ func writeLogicalSlots(text *strings.Builder, slots []clusterstate.LogicalSlot) 
 		return
 	}
 	heading(text, "logical slots")
+	shown, others := groupedSlots(slots)
 	var rows [][]string
-	for _, slot := range slots {
+	for _, slot := range shown {
 		consumer := "no consumer"
 		if slot.Active {
 			consumer = "consumer connected"
@@ -28,4 +29,7 @@ func writeLogicalSlots(text *strings.Builder, slots []clusterstate.LogicalSlot) 
 		rows = append(rows, []string{slot.Name, "database " + oneLine(slot.Database), consumer, slotFate(slot)})
 	}
 	columns(text, rows)
+	if others != "" {
+		text.WriteString("  " + others + "\n")
+	}
 }

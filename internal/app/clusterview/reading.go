@@ -3,6 +3,7 @@ package clusterview
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/benbjohnson/clock"
@@ -32,8 +33,16 @@ func Checker(cfg *config.Config, store dcs.Store) inspect.Checker {
 // Inspect is like NewReading, but also checks the store's servers and the local disks.
 func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) clusterstate.Reading {
 	reading := NewReading(cfg, records)
-	reading.Store = InspectEmbeddedStore(ctx, cfg, records)
+	// A dead host makes each check wait for its timeout, so they run at once, and none waits for long.
+	brief := *cfg
+	brief.Timing.Request /= 2
+	members := make(chan *clusterstate.EmbeddedStore, 1)
+	go func() { members <- InspectEmbeddedStore(ctx, &brief, records) }()
+	if UsesEmbeddedStore(cfg, records) {
+		reading.Store = &clusterstate.EmbeddedStore{} // Check only needs to know the kind of store.
+	}
 	Checker(cfg, store).Check(ctx, &reading, deniedWrites(ctx, cfg, store, records)...)
+	reading.Store = <-members
 	own, _ := records.Member(cfg.Node)
 	if full := localnode.FullDisk(cfg); full != "" && !own.NoRoom {
 		reading.Problems = append(reading.Problems, warn.DiskSpace.Newf("%s", full))
@@ -41,11 +50,23 @@ func Inspect(ctx context.Context, cfg *config.Config, store dcs.Store, records s
 	return reading
 }
 
+// InspectAndProbe is like Inspect, but also probes the PostgreSQL servers.
+func InspectAndProbe(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) clusterstate.Reading {
+	probed := NewReading(cfg, records)
+	var probing sync.WaitGroup
+	probing.Go(func() { probed.Probe(ctx, "", Ping) })
+	reading := Inspect(ctx, cfg, store, records)
+	probing.Wait()
+	if reading.Judge().Code == clusterstate.Accepting { // Otherwise the store's state explains more.
+		reading.Probes = probed.Probes
+	}
+	return reading
+}
+
 // Outage returns an error if the cluster accepts no writes, or if a node or store member is down.
 func Outage(ctx context.Context, cfg *config.Config, store dcs.Store, records stored.Cluster) error {
-	reading := Inspect(ctx, cfg, store, records)
+	reading := InspectAndProbe(ctx, cfg, store, records)
 	reading.StoreWarnings = nil // The servers of an external store are no part of the cluster.
-	reading.Probe(ctx, "", Ping)
 	for _, warning := range reading.Health().Warnings {
 		if warn.IsOutage(warning) {
 			return errors.New(warning.Text)

@@ -28,10 +28,10 @@ func WriteTable(w io.Writer, v View) error {
 	if len(v.Problems)+len(v.Health.Warnings) > 0 {
 		text.WriteByte('\n')
 	}
-	for _, warning := range v.Health.Warnings {
+	for _, warning := range grouped(v.Health.Warnings) {
 		writeLine(&text, "warning ", withCode(warning))
 	}
-	for _, problem := range otherProblems(v.CodedProblems, v.Health.Warnings) {
+	for _, problem := range grouped(otherProblems(v.CodedProblems, v.Health.Warnings)) {
 		writeLine(&text, "problem ", withCode(problem))
 	}
 	if _, err := io.WriteString(w, clusterstate.Printable(text.String())); err != nil {
@@ -106,8 +106,12 @@ func writeHead(text *strings.Builder, v View) {
 	for _, data := range dataLines(v.Data) {
 		line("data", "%s", data)
 	}
-	for _, slot := range v.LogicalSlots {
+	slots, others := groupedSlots(v.LogicalSlots)
+	for _, slot := range slots {
 		line("logical slot", "%s %s", slot.Name, slotFate(slot))
+	}
+	if others != "" {
+		line("logical slot", "%s", others)
 	}
 }
 

@@ -45,10 +45,10 @@ func WriteExplanation(w io.Writer, e view.Explanation) error {
 	if e.Health.SurvivesZone != nil {
 		fmt.Fprintln(&text, "  "+zonesLine(*e.Health.SurvivesZone))
 	}
-	for _, warning := range e.Health.Warnings {
+	for _, warning := range grouped(e.Health.Warnings) {
 		fmt.Fprintln(&text, "  warning "+oneLine(withCode(warning)))
 	}
-	if problems := otherProblems(e.CodedProblems, e.Health.Warnings); len(problems) > 0 {
+	if problems := grouped(otherProblems(e.CodedProblems, e.Health.Warnings)); len(problems) > 0 {
 		heading(&text, "problems")
 		for _, problem := range problems {
 			fmt.Fprintln(&text, "  problem "+oneLine(withCode(problem)))

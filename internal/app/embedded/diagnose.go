@@ -28,7 +28,9 @@ func Diagnose(ctx context.Context, cfg *config.Config) string {
 	cfg = Current(cfg)
 	files := cfg.DCS.TLS
 	security := transport.TLSInfo{CertFile: files.CertFile, KeyFile: files.KeyFile, TrustedCAFile: files.CAFile}
-	states, err := probeMembers(ctx, cfg, security, cfg.DCS.Embedded.Members)
+	probing, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
+	defer cancel()
+	states, err := probeMembers(probing, cfg, security, cfg.DCS.Embedded.Members)
 	if err != nil || len(states) == 0 || ctx.Err() != nil {
 		return RecoveryHint
 	}

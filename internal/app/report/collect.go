@@ -25,7 +25,7 @@ type Sources struct {
 	File    string // the configuration file, or ""
 	Version string // the output of pghad version
 	// Run runs another pghad command on the same node, and writes all its output to out.
-	Run     func(ctx context.Context, command string, out io.Writer) error
+	Run     func(ctx context.Context, out io.Writer, args ...string) error
 	Inspect task.Inspector
 }
 
@@ -33,28 +33,37 @@ type Sources struct {
 func Collect(ctx context.Context, cfg *config.Config, sources Sources) *Report {
 	var r Report
 	r.Learn(cfg)
-	collect := func(name string, write func(context.Context, *strings.Builder) error) {
+	collect := func(name string, write func(context.Context, *strings.Builder) error) error {
 		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 		defer cancel()
 		var text strings.Builder
 		err := write(ctx, &text)
 		r.Add(name, text.String(), err)
+		return err
 	}
-	for _, command := range []string{"list", "why", "history", "show-config"} {
-		collect(command+".txt", func(ctx context.Context, out *strings.Builder) error {
-			return sources.Run(ctx, command, out)
-		})
+	run := func(args ...string) {
+		_ = collect(args[0]+".txt", func(ctx context.Context, out *strings.Builder) error { return sources.Run(ctx, out, args...) })
 	}
-	collect("records.txt", func(ctx context.Context, out *strings.Builder) error {
+	unreadable := collect("records.txt", func(ctx context.Context, out *strings.Builder) error {
 		return sources.Inspect(ctx, func(cfg *config.Config, store dcs.Store, records stored.Cluster) error {
 			return r.writeRecords(ctx, out, cfg, store, records)
 		})
 	})
-	collect("versions.txt", func(ctx context.Context, out *strings.Builder) error {
+	run("why") // Without the store, it asks the agents.
+	if unreadable == nil {
+		run("list")
+		run("history")
+		run("show-config")
+	} else { // Each command would wait for the same timeout.
+		r.Add("list.txt", "", unreadable)
+		r.Add("history.txt", "", unreadable)
+		run("show-config", "--local")
+	}
+	_ = collect("versions.txt", func(ctx context.Context, out *strings.Builder) error {
 		out.WriteString(sources.Version)
 		return writeVersions(ctx, out, cfg)
 	})
-	collect("pghad.log", func(ctx context.Context, out *strings.Builder) error {
+	_ = collect("pghad.log", func(ctx context.Context, out *strings.Builder) error {
 		place := setup.Place{File: sources.File}
 		if !place.Managed(ctx) {
 			return errors.New("pghad.service does not run this node; attach the agent's log yourself")
