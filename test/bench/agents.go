@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"os/exec"
@@ -65,7 +66,7 @@ func newAgents(dir string, network *testbed.Net, extra ...string) (*agents, erro
 // makeDirs creates the directory of a node and the given subdirectories.
 func (a *agents) makeDirs(name string, folders ...string) error {
 	for _, path := range append([]string{""}, folders...) {
-		if err := a.account.MakeDir(filepath.Join(a.dir, name, path)); err != nil {
+		if err := a.account.MakeDir(filepath.Join(a.dir, name, path)); err != nil && !errors.Is(err, fs.ErrExist) { // It may be a disk.
 			return fmt.Errorf("prepare node %s: %w", name, err)
 		}
 	}

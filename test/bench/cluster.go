@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/test/routes"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -27,6 +28,39 @@ type cluster struct {
 	logs    string      // directory in which to keep the logs; empty to discard them
 	healthy time.Time   // when the cluster first became healthy
 	routes  *routes.Set // nil until a scenario needs the routes
+
+	untidy bool   // the cluster is for the untidy faults, and each node has its own disk
+	disks  []disk // the mounted ones
+	faults int    // since the start
+}
+
+// prepareFor stops a cluster that does not suit an untidy fault, so that a new one is created.
+func (c *cluster) prepareFor(s scenario) (err error) {
+	mode := quorum.ModeQuorum
+	if s.sync && c.product == ours {
+		mode = quorum.ModeSync
+	}
+	if c.untidy && (c.mode != mode || c.faults >= faultsPerCluster) {
+		err = c.stop()
+	}
+	c.mode = mode
+	c.faults++
+	return err
+}
+
+// createDisks gives each node its own disk, if the cluster needs that.
+func (c *cluster) createDisks(ctx context.Context) error {
+	if !c.untidy {
+		return nil
+	}
+	for _, machine := range newMachines(c.dir, names) {
+		d := disk{machine.Dir}
+		if err := d.create(ctx); err != nil {
+			return err
+		}
+		c.disks = append(c.disks, d)
+	}
+	return nil
 }
 
 // starts numbers the clusters, so that each one has its own directory for its logs.
@@ -50,7 +84,10 @@ func (c *cluster) start(ctx context.Context) error {
 	c.system = made // assign only on success, to avoid a typed nil
 	ctx, cancel := context.WithTimeoutCause(ctx, scenarioTimeout, fmt.Errorf("timed out after %s", scenarioTimeout))
 	defer cancel()
-	if err = c.system.start(ctx); err == nil {
+	if err = c.createDisks(ctx); err == nil {
+		err = c.system.start(ctx)
+	}
+	if err == nil {
 		_, err = c.awaitReady(ctx)
 	}
 	if err == nil {
@@ -84,8 +121,12 @@ func (c *cluster) stop() error {
 		err = errors.Join(err, c.network.Close())
 		c.network = nil
 	}
-	err = errors.Join(err, c.keepLogs(), testbed.RemoveAll(c.dir))
-	c.dir = ""
+	err = errors.Join(err, c.keepLogs())
+	for _, d := range c.disks {
+		err = errors.Join(err, d.unmount(ctx))
+	}
+	err = errors.Join(err, testbed.RemoveAll(c.dir))
+	c.dir, c.disks, c.faults = "", nil, 0
 	return err
 }
 

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -17,6 +18,7 @@ const (
 	sectionWitness  = "witness"
 	sectionLarge    = "large"
 	sectionCache    = "cache"
+	sectionWorst    = "worst"
 )
 
 // A profile groups comparable configurations.
@@ -49,6 +51,7 @@ type place struct {
 	network        *testbed.Net
 	pghad, patroni string
 	size           mebibytes
+	mode           quorum.Mode // of pghad
 }
 
 // contenders returns the contenders of a section in the order in which the report lists them.
@@ -56,6 +59,8 @@ func contenders(section string) []contender {
 	switch section {
 	case sectionWitness:
 		return layouts()
+	case sectionWorst:
+		return worstContenders()
 	case sectionCache:
 		return cacheContenders()
 	case sectionLarge:

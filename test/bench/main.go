@@ -4,6 +4,7 @@
 //
 //	scripts/install-deps bench
 //	go run ./test/bench          # measures downtime and idle resource usage
+//	go run ./test/bench -worst   # measures the untidy faults of one host
 //	go run ./test/bench -routes  # measures the client routes
 //	go run ./test/bench -witness # measures clusters with a witness and zones
 //	go run ./test/bench -cache   # measures the throughput with and without warm replicas
@@ -71,13 +72,14 @@ const pages = "docs"
 func parse(args []string, stderr io.Writer) (options, error) {
 	o := options{section: sectionDowntime}
 	var systems, plays string
-	var routes, witness, large, cache bool
+	var routes, worst, witness, large, cache bool
 	var size int
 	flags := flag.NewFlagSet("bench", flag.ContinueOnError)
 	flags.SetOutput(stderr)
 	flags.StringVar(&systems, "systems", "", "comma-separated systems to run: "+strings.Join(systemNames(contenders(sectionDowntime)), ", "))
 	flags.StringVar(&plays, "scenarios", "", "comma-separated scenarios to run: "+strings.Join(scenarioNames(sectionDowntime), ", "))
 	flags.BoolVar(&routes, "routes", false, "measure the client routes; the scenarios are then "+strings.Join(scenarioNames(sectionRoutes), ", "))
+	flags.BoolVar(&worst, "worst", false, "measure untidy faults, with one run of each on Patroni; the scenarios are then "+strings.Join(scenarioNames(sectionWorst), ", "))
 	flags.BoolVar(&witness, "witness", false, "measure clusters with a witness and zones; the systems are then "+strings.Join(systemNames(contenders(sectionWitness)), ", ")+
 		", and the scenarios "+strings.Join(scenarioNames(sectionWitness), ", "))
 	flags.BoolVar(&large, "large", false, "measure a large database under load; the systems are then "+strings.Join(systemNames(contenders(sectionLarge)), ", ")+
@@ -111,8 +113,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	switch {
 	case o.repeats < 0 || o.waits < 0:
 		return o, errors.New("-repeats and -waits must not be negative")
-	case routes && witness, routes && large, witness && large, cache && (routes || witness || large):
-		return o, errors.New("only one of -routes, -witness, -cache and -large can be used")
+	case len(slices.DeleteFunc([]bool{routes, worst, witness, large, cache}, func(set bool) bool { return !set })) > 1:
+		return o, errors.New("only one of -routes, -worst, -witness, -cache and -large can be used")
 	case size != 0 && !large:
 		return o, errors.New("-size requires -large")
 	case size != 0 && mebibytes(size) < minSize:
@@ -121,6 +123,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		o.section, o.size = sectionLarge, cmp.Or(mebibytes(size), fullSize)
 	case cache:
 		o.section = sectionCache
+	case worst:
+		o.section = sectionWorst
 	case routes:
 		o.section = sectionRoutes
 	case witness:

@@ -108,6 +108,17 @@ func TestShortRun(t *testing.T) {
 	require.Positive(t, found.Outage, "a failover must cause measurable downtime")
 }
 
+// TestUntidyRun measures a fault that needs a disk, and that only new connections notice.
+func TestUntidyRun(t *testing.T) {
+	prove.Only(t, "programs")
+	needHosts(t)
+	found := runOnce(t, "-worst", "-systems", "pghad", "-scenarios", "postmaster-hangs")
+	require.Empty(t, found.Stuck)
+	require.Zero(t, found.Lost+found.TwoWriters)
+	require.False(t, found.Capped)
+	require.GreaterOrEqual(t, found.Outage, clientTimeout)
+}
+
 // TestRunCounts verifies the default numbers of runs, and which earlier runs count toward them.
 func TestRunCounts(t *testing.T) {
 	t.Parallel()

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/reaper"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -121,6 +122,13 @@ func (b *bench) measureAll(ctx context.Context) error {
 			b.logf("SKIPPING %s: %s is not installed; run scripts/install-deps bench", c.name, missing)
 			continue
 		}
+		if c.product != ours && b.section == sectionWorst {
+			for some := range slices.Chunk(c.scenarios, max(1, (len(c.scenarios)+worstLanes-1)/worstLanes)) {
+				c.scenarios = some
+				shared = append(shared, c)
+			}
+			continue
+		}
 		if c.product != ours {
 			long := c
 			long.scenarios = slices.DeleteFunc(slices.Clone(c.scenarios), func(s scenario) bool { return !s.long })
@@ -139,7 +147,7 @@ func (b *bench) measureAll(ctx context.Context) error {
 }
 
 func (b *bench) newCluster(c contender) *cluster {
-	return &cluster{contender: c, pghad: b.program, patroni: b.patroni, size: b.size, parent: b.dir, logs: b.logs}
+	return &cluster{contender: c, pghad: b.program, patroni: b.patroni, size: b.size, mode: quorum.ModeQuorum, parent: b.dir, logs: b.logs, untidy: b.section == sectionWorst}
 }
 
 // measureContender runs a contender's scenarios in turn until each has enough runs. A cluster is
@@ -186,8 +194,8 @@ func (b *bench) discard(c *cluster) error {
 // runOnce runs a scenario, and first starts the cluster if necessary.
 func (b *bench) runOnce(ctx context.Context, c *cluster, s scenario, every time.Duration) measured {
 	result := measured{System: c.name, Scenario: s.name}
-	var err error
-	if c.system == nil {
+	err := c.prepareFor(s)
+	if err == nil && c.system == nil {
 		if err = c.start(ctx); err == nil {
 			b.logf("%s is healthy", c.name)
 		}
@@ -198,8 +206,11 @@ func (b *bench) runOnce(ctx context.Context, c *cluster, s scenario, every time.
 		}
 	}
 	timeout := c.size.timeout() + b.rest
-	if b.section == sectionCache {
+	switch b.section {
+	case sectionCache:
 		timeout = largeTimeout
+	case sectionWorst:
+		timeout += 2 * patience
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("scenario timed out after %s", timeout))
 	defer cancel()
@@ -233,16 +244,24 @@ func (b *bench) missingRuns(c contender, s scenario) int {
 	if c.product == ours && b.section != sectionLarge {
 		wanted = ownRuns
 	}
+	if c.product != ours && b.section == sectionWorst {
+		return 1 - b.runsOf(c, s)
+	}
 	if wanted = cmp.Or(b.repeats, wanted); s.long {
 		wanted = cmp.Or(b.waits, wanted)
 	}
+	return wanted - b.runsOf(c, s)
+}
+
+// runsOf returns the number of successful runs that count toward a scenario.
+func (b *bench) runsOf(c contender, s scenario) int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	counted := b.results
 	if !b.resume {
 		counted = &results{Parts: []*part{b.part}}
 	}
-	return wanted - len(counted.runs(b.section, c.name, s.name))
+	return len(counted.runs(b.section, c.name, s.name))
 }
 
 // checkComplete returns an error that lists the scenarios with too few runs, if there are any.

@@ -25,6 +25,7 @@ func page(r *results) string {
 			a large factor. Repeat them before you rely on them.**`)
 	}
 	r.writeDowntime(&text)
+	r.writeWorst(&text)
 	r.writeRoutes(&text)
 	writeDrivers(&text)
 	r.writeCache(&text)
@@ -321,7 +322,7 @@ func (r *results) writeSetup(text *report) {
 		After each run, every acknowledged row must exist on every database server.`, duration(everyAlone), duration(clientTimeout), duration(workload.GapFloor))
 	text.paragraphf(`A fault starts at a random point in the agents' main loop, once the cluster is healthy. For pghad, that means
 		that fast failover is available and that the store's leadership has [moved off the primary's host](store.md#embedded-etcd).
-		A failure in the few seconds before that move would also need an election in the store, and is not measured. The
+		The [untidy faults](#untidy-faults) cover the seconds before that. The
 		scenarios run in the order of the table, round after round, on one cluster. After a failure of the store, the
 		benchmark also waits until the [promises not to vote](failover.md#store-outages) have expired, because they would delay
 		the next failover.`)

@@ -93,6 +93,19 @@ func TestPage(t *testing.T) {
 	require.Contains(t, page(r), "host was busy")
 }
 
+func TestWorstPage(t *testing.T) {
+	t.Parallel()
+	r, to := recorded(), &part{Section: sectionWorst}
+	for scenario, seconds := range map[string][]time.Duration{hostScenario: {1, 2, 9}, "port": {4, 4, 5}, "loss": {7, 8, 8}} {
+		for _, s := range seconds {
+			r.add(to, measured{System: ours, Scenario: scenario, Outage: s * time.Second}, false)
+		}
+	}
+	r.add(to, measured{System: "patroni", Scenario: "loss", Outage: 20 * time.Second, Capped: true}, false)
+	require.Contains(t, page(r), "| Half of the host's packets are lost | **8.0** (7.0–8.0, 3) | over 60 |")
+	require.Contains(t, headlines(r), "| pghad | 4.0 s | 8.0 s | Half of the host's packets are lost |")
+}
+
 // recordedLarge returns results of the large profile.
 func recordedLarge() *results {
 	r, to := new(results), &part{Section: sectionLarge, Size: fullSize}

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha"
-	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/internal/localstate"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/test/workload"
@@ -38,7 +37,7 @@ func (l layout) make(at place) (system, error) {
 	settings["shared_buffers"] = cmp.Or(l.buffers, settings["shared_buffers"])
 	nodes, err := testbed.NewCluster(testbed.ClusterConfig{
 		Binary: at.pghad, Dir: at.dir, Net: at.network, Init: true, Store: &testbed.Store{Kind: testbed.StoreEmbedded},
-		Names: l.nodes, Witnesses: []string{witnessName}, Zones: l.zones, Timing: l.timing, Parameters: settings,
+		Names: l.nodes, Witnesses: []string{witnessName}, Zones: l.zones, Timing: l.timing, Parameters: settings, Mode: string(at.mode),
 	})
 	return &pghad{machines: newMachines(at.dir, l.nodes), place: at, layout: l, cluster: nodes}, err
 }
@@ -59,7 +58,7 @@ func (c *cluster) deployment() *pghad {
 }
 
 func (p *pghad) start(ctx context.Context) error {
-	_, err := p.cluster.Launch(ctx, quorum.ModeQuorum)
+	_, err := p.cluster.Launch(ctx, p.mode)
 	return err
 }
 
@@ -74,7 +73,7 @@ func (p *pghad) query(ctx context.Context, name, sql string) ([]string, error) {
 func (p *pghad) ready(ctx context.Context) (string, error) {
 	records, err := p.cluster.Records(ctx)
 	if err == nil {
-		err = testbed.CheckHealthy(records, len(p.machines), quorum.ModeQuorum)
+		err = testbed.CheckHealthy(records, len(p.machines), p.mode)
 	}
 	if err == nil {
 		err = p.cluster.CheckProtected(ctx)

@@ -19,8 +19,9 @@ type play struct {
 	*cluster
 	testbed.Load
 
-	leader         string        // the node that the fault is injected into
-	fault          time.Duration // time of the fault on the ledger's clock
+	visitors       *workload.Writers // they connect for each row; nil unless the cluster is untidy
+	leader         string            // the node that the fault is injected into
+	fault          time.Duration     // time of the fault on the ledger's clock
 	outageRecorded bool
 	result         *measured
 }
@@ -35,6 +36,9 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 	}
 	defer func() { err = errors.Join(err, p.Ledger.Close(), os.Remove(p.LedgerPath)) }()
 	err = p.StartClients(workload.WritersConfig{Target: p.target(), Every: every}, workload.PinnedConfig{Target: p.target(), Every: everyPinned})
+	if err == nil && p.untidy {
+		p.visitors, err = workload.StartWriters(workload.WritersConfig{Target: p.target(), Ledger: p.Ledger, Count: 1, Every: everyVisit, Reconnect: true})
+	}
 	if err == nil {
 		err = p.AwaitWrite(ctx, 0) // downtime is measured between acknowledgments
 	}
@@ -45,11 +49,14 @@ func (p *play) perform(ctx context.Context, s scenario, every time.Duration) (er
 		p.fault = p.Ledger.Now()
 		err = s.play(p, ctx)
 	}
-	if err == nil {
+	if err == nil && !p.untidy {
 		err = timectx.Pause(ctx, steady)
 	}
 	if err == nil {
 		p.recordOutage()
+	}
+	if p.visitors != nil {
+		err = errors.Join(err, p.visitors.Stop())
 	}
 	if err = errors.Join(err, p.StopClients()); err != nil {
 		return err

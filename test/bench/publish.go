@@ -96,6 +96,7 @@ func headlines(r *results) string {
 	text.paragraphf("Each value is the median time without a commit in at least %d events, for %d pgx clients and three nodes with "+
 		"synchronous replication and the default timing. The figures come from %s. [Benchmarks](docs/benchmarks.md) has the method, "+
 		"other drivers and a large database.", slices.Min(runs), routes.Clients, source)
+	r.writeWorstHeadlines(&text)
 	return text.String()
 }
 

@@ -42,6 +42,7 @@ type measured struct {
 	At       time.Duration `json:"at"` // time since the start of the invocation
 
 	Outage       time.Duration `json:"outage,omitempty"` // longest time without an acknowledgment; 0 if below 100 ms
+	Capped       bool          `json:"capped,omitempty"` // the clients were still waiting when the fault was repaired
 	Rejoin       time.Duration `json:"rejoin,omitempty"` // time from the restart of the failed node until all replicas stream; see also largeRun
 	Acknowledged int           `json:"acknowledged,omitempty"`
 	Unknown      int           `json:"unknown,omitempty"`
@@ -177,6 +178,9 @@ func (m measured) String() string {
 	addf := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
 	if m.Acknowledged > 0 {
 		addf("%d ms; %d acknowledged, %d lost, %d by a second writer", m.Outage.Milliseconds(), m.Acknowledged, m.Lost, m.TwoWriters)
+	}
+	if m.Capped {
+		addf("not over after %s", patience)
 	}
 	if m.Rejoin > 0 {
 		addf("rejoined after %d ms", m.Rejoin.Milliseconds())

@@ -44,6 +44,8 @@ type scenario struct {
 	long bool
 	// first marks a scenario whose runs all precede the first fault.
 	first bool
+	// sync marks a scenario that needs pghad's sync mode, and onlyOurs one that other systems skip.
+	sync, onlyOurs bool
 
 	// play injects a fault while the standard clients write.
 	play func(p *play, ctx context.Context) error

@@ -24,6 +24,8 @@ type Cut struct {
 	// Reset answers packets with a TCP reset instead of dropping them. Existing connections break
 	// when either end sends, and new ones are refused.
 	Reset bool
+	// Percent limits the cut to that share of the packets, chosen at random. Zero means all.
+	Percent int
 }
 
 // cut is an active Cut with its hosts resolved.
@@ -197,6 +199,9 @@ func (c *cut) rules(from []place, at place) []string {
 	if c.Reset {
 		// Let reset packets through, because they notify the other end.
 		verdict = "tcp flags & rst == 0 reject with tcp reset"
+	}
+	if c.Percent > 0 {
+		match += fmt.Sprintf("numgen random mod 100 < %d ", c.Percent)
 	}
 	if len(c.Ports) == 0 {
 		return []string{match + verdict}

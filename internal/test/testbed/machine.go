@@ -48,12 +48,20 @@ func (m Machine) Freeze() error {
 func (m Machine) Thaw() error { return signalAll(processesIn(m.Dir), syscall.SIGCONT) }
 
 // KillPostmaster kills only the postmaster with SIGKILL.
-func (m Machine) KillPostmaster() error {
-	found := serverProcesses(m.Data)
-	if len(found) == 0 {
+func (m Machine) KillPostmaster() error { return m.SignalPostmaster(syscall.SIGKILL) }
+
+// SignalPostmaster sends a signal to the postmaster only.
+func (m Machine) SignalPostmaster(sig syscall.Signal) error {
+	server := serverProcesses(m.Data)
+	if len(server) == 0 {
 		return fmt.Errorf("no postmaster is running in %s", m.Data)
 	}
-	return signalAll(found[:1], syscall.SIGKILL)
+	return signalAll(server[:1], sig)
+}
+
+// FreezeServer suspends all PostgreSQL processes, but not the agent. Thaw resumes them.
+func (m Machine) FreezeServer() error {
+	return freezeAll(func() []proc { return serverProcesses(m.Data) })
 }
 
 // KillAgents kills all processes except PostgreSQL with SIGKILL and waits until they have exited.

@@ -33,11 +33,12 @@ func CheckHealthy(r stored.Cluster, n int, mode quorum.Mode) error {
 		voters -= max(0, len(layout.In(zone))-layout.Limit(zone))
 	}
 	recorded, members, k := r.Quorum.Value, voters-1, voters/2 // k is half of the members, rounded up
+	state := "quorum" // in pg_stat_replication; sync mode uses ANY too
 	switch mode {
 	case quorum.ModeSync:
 		members, k = min(members, 1), min(members, 1)
 	case quorum.ModeAsync:
-		k = 0
+		k, state = 0, "async"
 	case quorum.ModeQuorum:
 	}
 	if recorded.Mode != mode || recorded.K != k || len(recorded.Members) != members {
@@ -46,7 +47,7 @@ func CheckHealthy(r stored.Cluster, n int, mode quorum.Mode) error {
 	for _, m := range recorded.Members {
 		reported, _ := r.Member(m.Node)
 		// A switchover relies on the leader's published view, which lags slightly.
-		if sync := r.Status.Value.Nodes[m.Node].Sync; reported.Incarnation != m.Incarnation || sync != string(mode) { // sync_state uses the same names as the modes
+		if sync := r.Status.Value.Nodes[m.Node].Sync; reported.Incarnation != m.Incarnation || sync != state {
 			return fmt.Errorf("%s does not yet report %s as a streaming quorum member: %q; %s", leader, m.Node, sync, reported.Why)
 		}
 	}

@@ -55,7 +55,7 @@ func TestModes(t *testing.T) {
 	require.NoError(t, CheckHealthy(async, 3, quorum.ModeAsync))
 	one := healthyRecords()
 	one.Quorum.Value.Mode, one.Quorum.Value.Members = quorum.ModeSync, one.Quorum.Value.Members[:1]
-	one.Status.Value.Nodes = map[string]stored.NodeStatus{"b": {Sync: "sync"}, "c": {Sync: "async"}}
+	one.Status.Value.Nodes = map[string]stored.NodeStatus{"b": {Sync: "quorum"}, "c": {Sync: "async"}}
 	require.NoError(t, CheckHealthy(one, 3, quorum.ModeSync))
 	one.Members[2].Value.State = "starting"
 	require.ErrorContains(t, CheckHealthy(one, 3, quorum.ModeSync), "node c is", "a replica outside the quorum must stream too")

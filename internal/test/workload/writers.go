@@ -19,7 +19,9 @@ type WritersConfig struct {
 	Ledger *Ledger
 	Count  int           // number of writers; default 4
 	Every  time.Duration // interval between a writer's inserts; default 10 ms
-	Logger *slog.Logger  // optional
+	// Reconnect makes a writer open a new session for each row, with a constant timeout.
+	Reconnect bool
+	Logger    *slog.Logger // optional
 }
 
 // Writers insert rows on whichever node accepts writes, one row per transaction. Each writer keeps
@@ -91,6 +93,10 @@ func StartWriters(config WritersConfig) (*Writers, error) {
 	var running sync.WaitGroup
 	for i := range count {
 		writer := &writer{name: "writer-" + strconv.Itoa(i+1), target: target, ledger: w.ledger, workerGroup: &w.workerGroup, gaps: &w.gaps, newest: &w.newest}
+		if config.Reconnect {
+			writer.name = "visitor-" + strconv.Itoa(i+1)
+			writer.reconnects = true
+		}
 		running.Add(1)
 		w.workers.Go(func() {
 			defer running.Done()
@@ -128,6 +134,7 @@ type writer struct {
 	target      Target
 	ledger      *Ledger
 	workerGroup *workerGroup
+	reconnects  bool
 	gaps        *Gaps         // nil for a pinned writer
 	newest      *atomic.Int64 // points to Writers.newest
 }
@@ -141,6 +148,9 @@ func (w *writer) run(find *locator, every time.Duration) {
 			return
 		}
 		opened := int64(w.ledger.Now()) // a lower bound
+		if w.reconnects {
+			w.target.connectTimeouts = &connectTimeouts{nodes: map[string]time.Duration{}}
+		}
 		s, err := w.target.open(ctx, node, w.name)
 		if err != nil {
 			_ = timectx.Pause(ctx, w.target.PollEvery) // the loop checks ctx
@@ -168,6 +178,9 @@ func (w *writer) insertAll(s *session, opened int64, every time.Duration) {
 		select {
 		case <-tick.C:
 		case <-w.workerGroup.stopping.Done():
+			return
+		}
+		if w.reconnects {
 			return
 		}
 	}
