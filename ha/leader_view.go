@@ -122,7 +122,9 @@ func (l *leader) takeoverView(v observation) lead.Takeover {
 
 // markStorageLost adds lead.ErrStorageLost to an error of the data directory if that applies.
 func markStorageLost(err error) error {
-	if errors.Is(err, pg.ErrNoData) || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) {
+	// A server whose files are being deleted may create new ones, so the directory need not be empty.
+	isDeleted := errors.Is(err, pg.ErrNoData) || errors.Is(err, pg.ErrNotData)
+	if isDeleted || errors.Is(err, syscall.EIO) || errors.Is(err, syscall.EROFS) {
 		return fmt.Errorf("%w: %w", lead.ErrStorageLost, err)
 	}
 	return err
