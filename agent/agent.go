@@ -33,7 +33,7 @@ type Config struct {
 	Events ha.Events
 	// Routes adds endpoints to the REST API. A key is a method and an exact path, such as
 	// "GET /app/status". The endpoints require the API's credentials. A path that the API already
-	// uses is an error, except that a route replaces /upgrade or /restore.
+	// uses is an error, except that a route replaces /upgrade, /restore, /transactions or /buffers.
 	Routes map[string]http.Handler
 	// Store replaces the store that the dcs section describes, and makes that section optional. The
 	// caller closes the store after Run has returned.

@@ -27,15 +27,15 @@ const (
 	// FeatureProgress covers CheckProgress. Without it, a hung primary is replaced only after its
 	// self-check has failed for a TTL.
 	FeatureProgress Feature = "progress"
-	// FeatureStoppedPosition covers StoppedPosition.
+	// FeatureStoppedPosition covers StoppedPosition, which lets a server that cannot start vote.
 	FeatureStoppedPosition Feature = "stopped-position"
-	// FeatureCheckStream covers CheckStream.
+	// FeatureCheckStream covers CheckStream, which limits re-clones to replicas that cannot stream.
 	FeatureCheckStream Feature = "check-stream"
 	// FeatureCatchUp covers CatchUp. A controller reports it while a WAL archive is configured.
 	FeatureCatchUp Feature = "catch-up"
-	// FeatureRewindBeside covers RewindBeside.
+	// FeatureRewindBeside covers RewindBeside, which rewinds data that the cluster still needs.
 	FeatureRewindBeside Feature = "rewind-beside"
-	// FeatureCopyProgress covers Copying.
+	// FeatureCopyProgress covers Copying, which reports the progress of a rewind or clone.
 	FeatureCopyProgress Feature = "copy-progress"
 	// FeatureAccess covers KeepAccess and TryAccess, which find connection problems between the
 	// servers before a failover.

@@ -151,7 +151,8 @@
 // CloneBeside works like Clone, but retains the old data until GiveUp removes it or TakeBack
 // restores it. Only the caller knows which copy is needed, so a controller that starts in between
 // leaves both as they are. RewindBeside does the same for a rewind, but its result can be started
-// only after GiveUp.
+// only after GiveUp. It runs pg_rewind in a second directory of sparse files, and fetches the WAL
+// that makes the result consistent before any old file is changed.
 //
 // Before a rewind or clone discards WAL that has diverged from the source's timeline history, it
 // saves that WAL in the directory diverged-wal of Config.StateDir, if there is room. The five newest

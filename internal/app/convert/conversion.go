@@ -1,5 +1,10 @@
 // Package convert implements pghad init --existing, which moves a running server from its systemd
 // service to pghad. Package handover explains how the work survives an interruption.
+//
+// On each host, the checks start a scratch server with the server's settings in a temporary copy of
+// pghad.service. That finds limits that are too low, missing huge pages, and libraries that cannot
+// be loaded. Units that would start the data directory are found by their commands and environment,
+// and by the scripts that they run.
 package convert
 
 import (

@@ -1,5 +1,8 @@
 // Package leave implements pghad leave, which ends a cluster and moves its primary from pghad to a
 // plain systemd service. Package handover explains how the work survives an interruption.
+//
+// A converted server returns to its old unit only on the host where it was converted, and not after
+// a major upgrade, or if the old unit's command line would override a setting that must be kept.
 package leave
 
 import (

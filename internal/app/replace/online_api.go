@@ -19,7 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/stored"
 )
 
-// The endpoints of the online upgrade and restore. docs/rest.md describes them.
+// The endpoints of the online upgrade and restore. The package comment describes them.
 const (
 	UpgradePath = "/upgrade"
 	RestorePath = "/restore"

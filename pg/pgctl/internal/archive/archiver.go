@@ -1,6 +1,18 @@
 // Package archive manages the WAL archiving of one server. An Archiver decides when the server may
 // archive, and queues WAL again after a promotion. A Monitor keeps the archive of a running primary
 // usable. Package walarchive runs the user's commands.
+//
+// If the archive command refuses a file, the file is skipped if the archive has an identical copy.
+// It is also skipped if the archive has a different .partial segment or a placeholder under that
+// name, because recovery does not need the skipped file.
+//
+// Placeholders for skipped timeline IDs are archived from the highest ID down, so that an
+// interruption never leaves one as the latest timeline. No promotion waits for them, and a
+// successor archives those that are left. With a restore command, only missing files are archived,
+// and each is fetched back. Without one, a placeholder could overwrite the history file of an
+// abandoned timeline, because pgBackRest does not protect such files. Placeholders are then
+// archived only for promotions that never finished, and a refused one is retried at growing
+// intervals of up to an hour.
 package archive
 
 import (
