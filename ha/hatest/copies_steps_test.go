@@ -345,7 +345,7 @@ func (c *copies) startByHand(args []string) {
 	acceptDamage := func() {
 		s.commits = slices.DeleteFunc(s.commits, func(row *ackedCommit) bool { return !c.cluster.Contains(n.name, row.Commit) })
 	}
-	if setting.Empty() { // docs/exceptions.md: such a primary restarts without a comparison
+	if setting.Empty() { // docs/guarantees.md: such a primary restarts without a comparison
 		acceptDamage()
 	}
 	c.wait(args[2:])

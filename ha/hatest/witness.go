@@ -113,7 +113,7 @@ func (s *simulation) zoneProblem() string {
 }
 
 // lacksWALFor reports whether the witness lacks WAL that a node needs, for a reason that
-// docs/exceptions.md excuses. Any other gap counts as a violation when it blocks an election.
+// docs/witnesses.md excuses. Any other gap counts as a violation when it blocks an election.
 func (s *simulation) lacksWALFor(voter, candidate string) bool {
 	oldest, held := s.servers.cluster.Server(voter).OldestWAL, s.servers.cluster.Server(candidate).Held.LSN
 	if voter != s.plan.witness || oldest <= held {

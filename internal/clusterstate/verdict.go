@@ -281,7 +281,7 @@ func (r Reading) withoutLeader(reason error) Verdict {
 	case !r.Initialize.Exists() && !r.Quorum.Exists():
 		return Verdict{
 			Code: Missing, Text: fmt.Sprintf("Cluster not found: the store has no records under %s.", r.Keys.Prefix()),
-			Details: []string{"Check the namespace and the cluster name. If the cluster has lost its data, see Disaster recovery in /usr/share/doc/pghad/docs/backup.md. For a new cluster, see Bootstrapping a cluster in configuration.md."},
+			Details: []string{"Check the namespace and the cluster name. If the cluster has lost its data, see Disaster recovery in /usr/share/doc/pghad/docs/restore.md. For a new cluster, see Bootstrapping a cluster in manual-setup.md."},
 		}
 	case r.Leader.Held():
 		return Verdict{Code: Disagree, Text: "Write status unknown: the records in the store are inconsistent.", Details: []string{sentence(reason.Error())}}
@@ -662,7 +662,7 @@ func (r Reading) noDataHint() []string {
 	}
 	absent := slices.DeleteFunc(Absent(r.Cluster), func(a Absence) bool { return IsWitness(r.Cluster, a.Node) })
 	if len(absent) > 0 {
-		return []string{"No running node has data, but " + absent[0].Node + " is down and may have some. Start the nodes that are down. For the loss of all data, see /usr/share/doc/pghad/docs/backup.md."}
+		return []string{"No running node has data, but " + absent[0].Node + " is down and may have some. Start the nodes that are down. For the loss of all data, see /usr/share/doc/pghad/docs/restore.md."}
 	}
 	return []string{"No running node has data. If all data is lost, stop pghad on every node, run pghad restore --latest on one of them, and start pghad again."}
 }

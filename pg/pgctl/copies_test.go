@@ -212,7 +212,7 @@ func TestReadingRetainedData(t *testing.T) {
 	}
 }
 
-// TestTestingABackup follows docs/testing-backups.md with a replica's backup from an earlier release.
+// TestTestingABackup follows docs/backup.md with a replica's backup from an earlier release.
 // The replica is down, so that the copy could take its place.
 func TestTestingABackup(t *testing.T) {
 	t.Parallel()
@@ -226,7 +226,7 @@ func TestTestingABackup(t *testing.T) {
 	site.nameLocations("monday")
 	place.awaitArchived(a, a.switchSegment())
 
-	const page = "testing-backups.md"
+	const page = "backup.md"
 	site.follow(page, "cp -a")
 	site.follow(page, "pg_ctl start")
 	a.await("the archived commit", func() bool { return site.sql("SELECT count(*) FROM t") == "1" })

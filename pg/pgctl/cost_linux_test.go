@@ -21,7 +21,7 @@ import (
 	"github.com/pghad/pghad/pg/pgctl"
 )
 
-// This file tests the bounds in docs/checks.md.
+// This file tests the bounds in the package comment of internal/app/daemon.
 
 // periodicCheck is a call that the node or the agent repeats. Server a has the fault, and b is its peer.
 type periodicCheck struct {

@@ -131,7 +131,7 @@ func identityKeys() []Key {
 		},
 		{
 			Name: "zone", scope: local, Live: true, Note: "none", field: func(c *Config) any { return &c.Zone },
-			Doc: "group of hosts that can fail together with this node, such as a data center; zones take effect once every node has one (see topologies.md)",
+			Doc: "group of hosts that can fail together with this node, such as a data center; zones take effect once every node has one (see modes.md)",
 		},
 		{
 			Name: "bootstrap", scope: local, witness: rejected, Default: "false", field: func(c *Config) any { return &c.Bootstrap },

@@ -23,7 +23,7 @@ func witnessKeys() []Key {
 	return []Key{
 		{
 			Name: "witness.enabled", scope: local, Default: "false", field: func(c *Config) any { return &c.Witness.Enabled },
-			Doc: "makes this node a witness, which stores only WAL, runs no PostgreSQL server and never becomes the primary (see topologies.md); a witness sets postgres.state_dir instead of postgres.data_dir",
+			Doc: "makes this node a witness, which stores only WAL, runs no PostgreSQL server and never becomes the primary (see witnesses.md); a witness sets postgres.state_dir instead of postgres.data_dir",
 		},
 		{
 			Name: "witness.dir", scope: local, Note: "<postgres.state_dir>/witness",

@@ -30,7 +30,7 @@ func (p *Plan) planAccess() error {
 		// superuser.
 		if handover.UsesClientCertificates(rule) {
 			p.refusef("the rule %q uses client certificates, but only the nodes' certificates can log in to a cluster from pghad init; "+
-				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/configuration.md", redact.Rule(rule.String()))
+				"see \"Bootstrapping a cluster\" in /usr/share/doc/pghad/docs/manual-setup.md", redact.Rule(rule.String()))
 		}
 	}
 

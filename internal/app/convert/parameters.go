@@ -128,7 +128,7 @@ func (p *Plan) listChanges(after map[string]string) {
 		p.other.Addf("Replication and failovers need these settings: %s.", strings.Join(minor, ", "))
 	}
 	if p.archiveCommand() != "" && p.Settings["restore_command"] == "" {
-		p.lacking.Addf("Set backup.restore_command. Without it, archiving can stop after a change of the primary; see %s/archive.md.", manual)
+		p.lacking.Addf("Set backup.restore_command. Without it, archiving can stop after a change of the primary; see %s/backup.md#the-wal-archive.", manual)
 	}
 	if p.major() >= 17 && p.Settings["wal_level"] == "logical" {
 		p.noticed.Addf("A logical slot with the option failover sends a change only once the replicas have it (synchronized_standby_slots). " +

@@ -94,7 +94,7 @@ func checkBootstrap(cfg *config.Config, at localnode.Address, stored storeView, 
 	return nil
 }
 
-const recoveryHint = `see "Disaster recovery" in /usr/share/doc/pghad/docs/backup.md`
+const recoveryHint = `see "Disaster recovery" in /usr/share/doc/pghad/docs/restore.md`
 
 // permitWarnings explains why a node with "bootstrap: true" will not create a cluster that is
 // missing or may be missing.

@@ -78,7 +78,7 @@ func (c *archiveCheck) describe(candidate string) string {
 			c.err, candidate, clusterstate.TimelineGap)
 	case c.survey.Latest != 0:
 		return fmt.Sprintf("has more WAL than %s, on timeline %d. This failover discards it, so disaster recovery would lose less; "+
-			`see "Disaster recovery" in /usr/share/doc/pghad/docs/backup.md`, candidate, c.survey.Latest)
+			`see "Disaster recovery" in /usr/share/doc/pghad/docs/restore.md`, candidate, c.survey.Latest)
 	}
 	return "has no WAL that " + candidate + " lacks"
 }

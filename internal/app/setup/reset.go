@@ -98,7 +98,7 @@ func (p Place) startOver() string {
 	if err == nil && !mayRunPrimary(cfg) {
 		return "to discard this node and start over, run pghad reset"
 	}
-	return `this host may run the primary of a cluster; if you no longer need that cluster, see "Starting over" in /usr/share/doc/pghad/docs/credentials.md`
+	return `this host may run the primary of a cluster; if you no longer need that cluster, see "Starting over" in /usr/share/doc/pghad/docs/install.md`
 }
 
 // mayRunPrimary reports whether pghad reset might stop a primary.

@@ -160,7 +160,7 @@ func password() string { return rand.Text() }
 
 // oneClusterPerHost is the hint for an operator who may be trying to add a second cluster.
 const oneClusterPerHost = "pghad init and pghad join set up one cluster per host, on fixed ports, so for a second cluster use other hosts, " +
-	`or see "Several clusters on one host" in /usr/share/doc/pghad/docs/configuration.md`
+	`or see "Several clusters on one host" in /usr/share/doc/pghad/docs/manual-setup.md`
 
 // checkUnused returns an error if the host has a node's configuration, or data from another
 // cluster. That cluster would otherwise start with the passwords and certificates of the new one.

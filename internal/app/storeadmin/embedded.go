@@ -53,7 +53,7 @@ func Repair(ctx context.Context, ui task.UI, cfg *config.Config, inspect task.In
 	}
 	if cfg.Witness.Enabled && !clusterview.DatabaseServerResponds(checking, cfg) {
 		return nil, task.Refused(errors.New("this node is a witness, and no database server is running; a witness has no data files to recover the cluster from; " +
-			`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in /usr/share/doc/pghad/docs/store.md`))
+			`start pghad on a database server and run this command there; if all of them are permanently lost, see "Only the witness survives" in /usr/share/doc/pghad/docs/witnesses.md`))
 	}
 	keeps, err := embedded.RepairKeepsData(checking, cfg)
 	if err != nil {

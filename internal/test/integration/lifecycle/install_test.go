@@ -15,7 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
-// stopDefaultCluster is the command that docs/other-installations.md gives for hosts that are set up
+// stopDefaultCluster is the command that docs/manual-setup.md gives for hosts that are set up
 // without init or join.
 const stopDefaultCluster = "systemctl disable --now postgresql && systemctl stop 'postgresql@*'"
 

@@ -13,7 +13,7 @@ import (
 // code blocks.
 const (
 	discardedPage = "discarded-data.md"
-	testingPage   = "testing-backups.md"
+	testingPage   = "backup.md"
 )
 
 // runBlock runs the code block that the fragment identifies in a login shell of postgres.

@@ -13,15 +13,14 @@ import (
 )
 
 // manualPages lists the pages whose commands TestManual runs, relative to docs.
-var manualPages = []string{
-	"install.md", "other-installations.md", "uninstall.md", "operations.md", "stopping.md",
-	"backup.md", "basebackup.md", "restore-details.md", "upgrade.md", "upgrade-details.md",
-}
+var manualPages = []string{"install.md", "operations.md", "backup.md", "restore.md", "upgrade.md"}
 
-// manualRunbooks lists the sections of docs/runbooks.md whose commands TestManual also runs.
-var manualRunbooks = []string{
-	"Lost majority", "If a lost host returns", "`preserved`", "`unreadable_record`",
-	"Corrupt replicas after a major upgrade", "Gaps in the archive",
+// manualSections lists the sections of other pages whose commands TestManual also runs.
+var manualSections = map[string][]string{
+	"manual-setup.md": {"Preparing a host"},
+	"witnesses.md":    {"Creating a cluster with a witness"},
+	"runbooks.md":     {"Lost majority", "If a lost host returns", "`preserved`", "`unreadable_record`"},
+	"../CHANGELOG.md": {"Corrupt replicas after a major upgrade", "Gaps in the archive"},
 }
 
 // notRun gives the reason for each command in those pages that TestManual does not run.
@@ -34,6 +33,9 @@ var notRun = map[string]string{
 	"hostssl all all 10.1.0.0/16 scram-sha-256": "it is a rule for pg_hba.conf, not a command",
 	"sudo pghad promote-cluster":                "it needs a standby cluster, which the process tests cover",
 	"go install":                                "it is the name of another way to install pghad, not a complete command",
+
+	"sudo pghad install-module": "the package contains the module",
+	"go run -exec sudo github.com/pghad/pghad/pg/module/install /usr/lib/postgresql/18/bin": "it is for programs that import the library",
 }
 
 // section is the part of a page between two headings.
@@ -102,13 +104,15 @@ func readManual(t *testing.T) map[string]section {
 	}
 	for _, page := range manualPages {
 		for heading, s := range read(page) {
-			sections[filepath.Base(page)+": "+heading] = s
+			sections[page+": "+heading] = s
 		}
 	}
-	runbooks := read("runbooks.md")
-	for _, heading := range manualRunbooks {
-		require.Contains(t, runbooks, heading)
-		sections["runbooks.md: "+heading] = runbooks[heading]
+	for page, headings := range manualSections {
+		all := read(page)
+		for _, heading := range headings {
+			require.Contains(t, all, heading)
+			sections[filepath.Base(page)+": "+heading] = all[heading]
+		}
 	}
 	return sections
 }

@@ -28,37 +28,39 @@ var manualParts = []struct {
 }{
 	{"install", (*operator).followInstallation, []string{
 		"install.md: Installing the package", "install.md: Creating a cluster", "install.md: Connecting",
-		"install.md: Two database servers and a witness", "operations.md: Adding a node or renewing a certificate",
-		"other-installations.md: Fedora and RHEL", "other-installations.md: Without a package", "other-installations.md: Manually configured nodes",
+		"witnesses.md: Creating a cluster with a witness", "operations.md: Adding a node or renewing a certificate",
+		"install.md: Fedora and RHEL", "install.md: Without a package", "manual-setup.md: Preparing a host",
+		"install.md: Installing the module", "install.md: Starting over",
 	}},
 	{"package", (*operator).followPackageUpgrade, []string{
-		"install.md: Upgrading pghad", "runbooks.md: Corrupt replicas after a major upgrade",
-		"install.md: Customizing the systemd unit", "uninstall.md: Removing the package",
+		"install.md: Upgrading pghad", "CHANGELOG.md: Corrupt replicas after a major upgrade",
+		"install.md: Customizing the systemd unit", "install.md: Removing the package",
 	}},
 	{"routine", (*operator).followRoutine, []string{
 		"operations.md: Routine operations", "operations.md: Troubleshooting", "runbooks.md: `unreadable_record`",
+		"operations.md: Maintenance mode",
 	}},
-	{"stop", (*operator).followClusterStop, []string{"stopping.md: Stopping and starting a cluster"}},
+	{"stop", (*operator).followClusterStop, []string{"operations.md: Stopping and starting a cluster"}},
 	{"nodes", (*operator).followNodeChanges, []string{"operations.md: Managing nodes"}},
 	{"majority", (*operator).followMajorityLoss, []string{
 		"runbooks.md: Lost majority", "runbooks.md: If a lost host returns",
 	}},
 	{"preserved", (*operator).followPreserved, []string{"runbooks.md: `preserved`"}},
-	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "backup.md: Point-in-time recovery", "restore-details.md: Offline restores and undo"}},
+	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "restore.md: Point-in-time recovery", "restore.md: Offline restores and undo"}},
 	{"salvage", (*operator).followSalvage, nil},
 	{"basebackup", (*operator).followBaseBackup, []string{
-		"basebackup.md: Backups with pg_basebackup", "backup.md: Disaster recovery", "uninstall.md: Deleting a cluster from the store",
-		"runbooks.md: Gaps in the archive",
+		"backup.md: Backups with pg_basebackup", "restore.md: Disaster recovery", "install.md: Deleting a cluster from the store",
+		"CHANGELOG.md: Gaps in the archive",
 	}},
-	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "restore-details.md: Recovery without the configuration"}},
+	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "restore.md: Recovery without the configuration"}},
 	{"upgrade", (*operator).followUpgrades, []string{
-		"upgrade.md: Minor version upgrades", "upgrade-details.md: Offline upgrades",
+		"upgrade.md: Minor version upgrades", "upgrade.md: Offline upgrades",
 		"upgrade.md: Operating system upgrades",
 	}},
 	{"rollback", (*operator).followRollback, []string{"upgrade.md: Major version upgrades", "upgrade.md: Rolling back a major upgrade"}},
 }
 
-// TestManual runs the commands of manualPages and manualRunbooks as they are written, as a user with
+// TestManual runs the commands of manualPages and manualSections as they are written, as a user with
 // sudo at a terminal, while a client writes. Each part has its own process, because they all use the
 // addresses in those pages.
 func TestManual(t *testing.T) { //nolint:tparallel // Delegate makes the subtests parallel
@@ -114,7 +116,7 @@ func (o *operator) followInstallation() {
 
 	db4, w := o.installHost("db4", 14), o.installHost("w", 15)
 	w.witness = true
-	o.in("other-installations.md: Manually configured nodes").run(db4, "systemctl disable")
+	o.in("manual-setup.md: Preparing a host").run(db4, "systemctl disable")
 	o.equal("inactive", o.must(db4, "systemctl", "show", "--value", "--property=ActiveState", defaultUnit))
 	o = o.in("operations.md: Adding a node or renewing a certificate")
 	for _, n := range []*node{db4, w} {
@@ -140,9 +142,9 @@ func (o *operator) followInstallation() {
 	})
 
 	o.destroy(db4, w)
-	o.in("install.md: Creating a cluster").runOn(o.nodes, "pghad reset")
+	o.in("install.md: Starting over").runOn(o.nodes, "pghad reset")
 	db3.name, db3.witness = "w", true
-	o.in("install.md: Two database servers and a witness").run(db1, "pghad init")
+	o.in("witnesses.md: Creating a cluster with a witness").run(db1, "pghad init")
 	o.awaitHealthy()
 }
 
@@ -164,7 +166,7 @@ func (o *operator) followPackageUpgrade() {
 	o.contains(o.run(db2, "pghad list"), "db3")
 	o.equal("100", o.must(db1, "cat", "/proc/"+mainPID(db1)+"/oom_score_adj"))
 
-	o = o.in("runbooks.md: Corrupt replicas after a major upgrade")
+	o = o.in("CHANGELOG.md: Corrupt replicas after a major upgrade")
 	version := "/" + o.must(db1, "cat", dataDir+"/PG_VERSION") + "/"
 	o.run(o.primary(), "pg_amcheck", "/18/", version)
 	replica := o.nodes[slices.IndexFunc(o.nodes, func(n *node) bool { return n != o.primary() })]
@@ -172,7 +174,7 @@ func (o *operator) followPackageUpgrade() {
 	o.awaitHealthy()
 	o.run(replica, "pg_amcheck", "/18/", version, " --install-missing", "")
 
-	o = o.in("uninstall.md: Removing the package")
+	o = o.in("install.md: Removing the package")
 	if o.primary() != db3 {
 		o.pghad(db1, "switchover --yes --to db3")
 		o.awaitHealthy()
@@ -189,7 +191,7 @@ func (o *operator) followClusterStop() {
 	db1, _, db3 := o.createCluster()
 	o.must(db1, "pghad", "switchover", "--yes", "--to", db3.name) // The first name would win a tie anyway.
 	o.awaitHealthy()
-	o = o.in("stopping.md: Stopping and starting a cluster")
+	o = o.in("operations.md: Stopping and starting a cluster")
 	nodes := o.primaryLast()
 	primary := nodes[len(nodes)-1]
 	directory, err := o.query(primary, "SHOW data_directory")
@@ -239,9 +241,9 @@ func (o *operator) followRoutine() {
 	o.run(db2, "systemctl start")
 	o.awaitHealthy()
 
-	o.run(db1, "maintenance enable")
+	o.in("operations.md: Maintenance mode").run(db1, "maintenance enable")
 	o.contains(strings.ToLower(o.pghad(db3, "list")), "maintenance")
-	o.run(db1, "maintenance disable")
+	o.in("operations.md: Maintenance mode").run(db1, "maintenance disable")
 	o.verifyHealth(0)
 	o.verifyRestart(func() { o.run(db1, "pghad reinit", "NODE", db2.name) }, db2)
 	o.verifyLedger()
@@ -431,7 +433,7 @@ func (o *operator) followDisaster() {
 	create := func() {
 		db1, db2, w = o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("w", 13)
 		w.witness, o.nodes, o.authority = true, []*node{db1, db2, w}, db1
-		o.installBundles(db1, o.in("install.md: Two database servers and a witness").run(db1, "pghad init", " --ssh", ""))
+		o.installBundles(db1, o.in("witnesses.md: Creating a cluster with a witness").run(db1, "pghad init", " --ssh", ""))
 		o.awaitHealthy()
 	}
 	repo := o.createClusterWithPgBackRest(func() (_, _, _ *node) {
@@ -451,14 +453,14 @@ func (o *operator) followDisaster() {
 
 	create()
 	o.connectRepository(repo)
-	o = o.in("backup.md: Disaster recovery")
+	o = o.in("restore.md: Disaster recovery")
 	o.runOn(o.primaryLast(), "systemctl stop")
 	o.addArchiving(o.sections["backup.md: Backups with pgBackRest"].files[2])
 	o.run(db1, "--latest")
 	o.runOn(o.nodes, "systemctl start")
 	o.awaitHealthy()
 	o.run(db1, "--finish")
-	o = o.in("restore-details.md: Recovery without the configuration")
+	o = o.in("restore.md: Recovery without the configuration")
 	const stale = "does not have the password"
 	o.contains(o.pghad(db2, "check"), stale)
 	o.contains(o.typeLine(db2, "sudo pghad dsn --url"), stale)
@@ -500,7 +502,7 @@ func (o *operator) enableArchiving(settings string) {
 // restoreToTime restores the cluster online to a time that is too early, then offline to a later
 // one, and undoes both.
 func (o *operator) restoreToTime() {
-	o = o.in("backup.md: Point-in-time recovery")
+	o = o.in("restore.md: Point-in-time recovery")
 	// pgBackRest records the end of a backup in seconds, and the target must be later.
 	o.sql(o.primary(), "SELECT pg_sleep(2)")
 	point := func() (target string, atTarget rows) {
@@ -516,7 +518,7 @@ func (o *operator) restoreToTime() {
 	o.run(o.primary(), "--time", "2026-05-04 13:59:00+02", early)
 	latest := o.client.discardOld(marked, atEarly)
 	o.verifyLedger()
-	o = o.in("restore-details.md: Offline restores and undo")
+	o = o.in("restore.md: Offline restores and undo")
 	for _, command := range []string{"--time", "--undo"} {
 		nodes := o.primaryLast()
 		primary := nodes[len(nodes)-1]
@@ -526,13 +528,13 @@ func (o *operator) restoreToTime() {
 		o.runOn(append([]*node{primary}, o.others(primary)...), "systemctl start")
 		o.verifyLedger()
 	}
-	o.in("backup.md: Point-in-time recovery").run(o.pick(), "--finish")
+	o.in("restore.md: Point-in-time recovery").run(o.pick(), "--finish")
 	o.awaitNoOldData()
 }
 
 func (o *operator) followBaseBackup() {
 	db1, db2, db3 := o.createCluster()
-	o = o.in("basebackup.md: Backups with pg_basebackup")
+	o = o.in("backup.md: Backups with pg_basebackup")
 	o.run(db1, "install -d")
 	o.enableArchiving(o.sections[o.title].files[0])
 	if o.primary() == db2 {
@@ -540,7 +542,7 @@ func (o *operator) followBaseBackup() {
 	}
 	o.awaitHealthy()
 	o.run(db1, "pg_basebackup")
-	o.in("runbooks.md: Gaps in the archive").run(o.primary(), "check --archive")
+	o.in("CHANGELOG.md: Gaps in the archive").run(o.primary(), "check --archive")
 	o.testBackup("cp -a")
 	o.destroy(db3)
 	o.enroll(o.installHost("db3", 23)) // The configuration files now list different members.
@@ -554,11 +556,11 @@ func (o *operator) followBaseBackup() {
 	}
 	o.destroy(old...)
 	o.client.mayLoseSince(archived)
-	o = o.in("backup.md: Disaster recovery")
+	o = o.in("restore.md: Disaster recovery")
 	for i, lost := range old {
 		n := o.installHost(lost.name, []int{11, 12, 23}[i])
 		o.check(shell(o.t.Context(), `cp -a "$1"/* "$2"`, saved+"/"+n.name, n.path("/etc")))
-		o.in("other-installations.md: Manually configured nodes").run(n, "systemctl disable")
+		o.in("manual-setup.md: Preparing a host").run(n, "systemctl disable")
 		o.run(n, "systemctl enable")
 		o.nodes = append(o.nodes, n)
 	}
@@ -574,7 +576,7 @@ func (o *operator) followBaseBackup() {
 	o.awaitNoOldData()
 
 	o.stop(o.primaryLast()...)
-	o.in("uninstall.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")
+	o.in("install.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")
 	o.must(db1, "sh", "-c", "test -e "+dataDir+"/PG_VERSION -a ! -e "+dataDir+".etcd/member")
 }
 
@@ -600,7 +602,7 @@ func (o *operator) followUpgrades() {
 	o.createCluster()
 	o.verifyRestart(func() { o.in("upgrade.md: Minor version upgrades").run(o.pick(), "pghad restart") }, o.nodes...)
 
-	o = o.in("upgrade-details.md: Offline upgrades")
+	o = o.in("upgrade.md: Offline upgrades")
 	primary := o.upgradeData(17)
 	for _, command := range []string{"--undo", "systemctl start", "pghad list", "maintenance disable"} {
 		o.run(primary, command)

@@ -57,7 +57,7 @@ func (p patronictl) roles() map[string]string {
 	return roles
 }
 
-// TestPatronictl verifies the behavior that docs/rest.md documents for each patronictl command.
+// TestPatronictl verifies the behavior that docs/patroni.md documents for each patronictl command.
 func TestPatronictl(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "patroni")
