@@ -374,7 +374,7 @@ func (l *leader) members(records Records) []lead.Member {
 			// After a switchover, it is about to start as a standby. Otherwise its locks may have outlived it.
 			runs = records.Failover.Value.Handover != nil
 		}
-		runs = runs || m == term.Former && isStarting(published)
+		runs = runs || m == term.Former && isReturning(published)
 		members = append(members, lead.Member{
 			Suspects:     there && published.Missing == term.Term,
 			FastFailover: there && published.Silence > 0,
@@ -385,20 +385,18 @@ func (l *leader) members(records Records) []lead.Member {
 	return members
 }
 
-// isStarting reports whether a node's agent is about to start a standby, or has done so. Such a node counts
-// as available, so that fast failover is ready by the time it streams. If its server fails to start, no harm
-// is done, because a member suspects the primary only while it reaches k replicas.
-func isStarting(node stored.Member) bool {
-	return node.Role == "replica" && node.Progress == nil // as opposed to being copied
-}
+// isReturning reports whether a node's agent runs, and has data with which it can become a standby. Such a
+// node counts as available even while it is rewound, so that fast failover is ready by the time it streams.
+// If it never does, no harm is done, because a member suspects the primary only while it reaches k replicas.
+func isReturning(node stored.Member) bool { return node.Role == "replica" }
 
 // spareReplicas counts the replicas that are not recorded members, but could become ones.
 func spareReplicas(records Records) (count int) {
 	for _, h := range records.Members {
 		node := h.Value
 		recorded := records.Quorum.Value.InD(quorum.Member{Node: h.Name, Incarnation: node.Incarnation})
-		mayJoin := !node.NoSync && !node.Witness && node.Tags.ReplicateFrom == "" && node.Floor == nil
-		if !recorded && mayJoin && (isStarting(node) || slices.Contains(records.Alive, h.Name)) {
+		mayJoin := !node.NoSync && !node.Witness && node.Tags.ReplicateFrom == ""
+		if !recorded && mayJoin && (isReturning(node) || slices.Contains(records.Alive, h.Name)) {
 			count++
 		}
 	}
