@@ -366,10 +366,10 @@ func (w *Lease) AskBriefly(ctx context.Context, peers peer.Peers, timeout time.D
 // window argument is the validity of the promise.
 func (w *Lease) ask(ctx context.Context, peers peer.Peers, q peerRequest, window time.Duration) bool {
 	m := q.ask.Member
+	began := w.clocks.Clock.Now()
 	// The promise is measured from before the request. Measured from the response, it would expire
 	// on the member first, and another node could be elected while this one still accepts writes.
 	sent := w.clocks.Now()
-	began := w.clocks.Clock.Now()
 	promise, err := peers.AskPromise(ctx, q.peer, q.ask)
 	// A failed request does not count. The member may be cut off from this node and free to vote.
 	if err != nil {
