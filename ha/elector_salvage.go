@@ -14,9 +14,10 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// salvage is the progress of a winner that an operator chose, and that is streaming the WAL of other
-// voters before it takes the leadership.
+// salvage is the progress of a winner that is streaming the WAL of other nodes before it takes the
+// leadership.
 type salvage struct {
+	began     time.Time
 	nonce     string   // of the election
 	abandoned []string // the sources that made no progress
 	source    string
@@ -37,23 +38,34 @@ func isForced(now Records) bool {
 	return namedByOperator || clusterstate.ChosenByOperator(now) == state.Winner
 }
 
-// salvageWAL makes a forced winner stream from a running voter that has more WAL, so that the
-// operator loses no more commits than necessary. It returns that voter, or "" if nothing more can be
-// gained. Errors count only as a lack of progress, because a forced failover is the last resort.
+// salvageWAL makes the winner stream from a running node that has more WAL. It returns that node, or ""
+// if nothing more can be gained. Errors count only as a lack of progress. There are two reasons:
+//
+//   - A forced winner takes the WAL of the voters that the operator has overruled, so that no more commits
+//     are lost than necessary.
+//   - A winner that needs the acknowledgments of a replica outside the quorum, as in sync mode, takes that
+//     replica's WAL. The replica would otherwise have to be rewound first, while clients wait.
 func (e *Elector) salvageWAL(ctx context.Context, now Records) string {
-	if !isForced(now) || e.node.upstream == nil {
-		return ""
-	}
 	s := &e.salvage
 	if nonce := now.Failover.Value.Nonce; s.nonce != nonce {
-		*s = salvage{nonce: nonce}
+		*s = salvage{nonce: nonce, began: e.cfg.Clock.Now()}
+	}
+	var offers []record.Ballot
+	switch {
+	case isForced(now):
+		offers = forcedBallots(now)
+	case e.cfg.Clock.Since(s.began) < e.cfg.Timing.Observe: // After that, a rewind may be faster.
+		offers = neededOutsiders(now)
+	}
+	if len(offers) == 0 || e.node.upstream == nil {
+		return ""
 	}
 	held := e.cfg.Memory.State().Published
 	status, err := e.status(ctx)
 	if err == nil && status.IsStandby() {
 		held = status.Held()
 	}
-	source := s.chooseSource(now, held)
+	source := s.chooseSource(now, offers, held)
 	if source == "" {
 		return ""
 	}
@@ -78,10 +90,10 @@ func (e *Elector) salvageWAL(ctx context.Context, now Records) string {
 	return source
 }
 
-// chooseSource returns the most advanced running voter whose WAL continues a position, or "".
-func (s *salvage) chooseSource(now Records, held pg.Position) (source string) {
+// chooseSource returns the most advanced running node whose WAL continues a position, or "".
+func (s *salvage) chooseSource(now Records, offers []record.Ballot, held pg.Position) (source string) {
 	most := held
-	for _, ballot := range forcedBallots(now) {
+	for _, ballot := range offers {
 		if !s.isPossibleSource(now, ballot.Member) || ballot.Position.Compare(most) <= 0 {
 			continue
 		}
@@ -94,7 +106,7 @@ func (s *salvage) chooseSource(now Records, held pg.Position) (source string) {
 	return source
 }
 
-// isPossibleSource reports whether a voter other than the winner is running and has not been
+// isPossibleSource reports whether a node other than the winner is running and has not been
 // abandoned.
 func (s *salvage) isPossibleSource(now Records, voter quorum.Member) bool {
 	node, found := now.Member(voter.Node)
@@ -120,7 +132,35 @@ func forcedBallots(now Records) []record.Ballot {
 	return report.Ballots
 }
 
-// streamFrom points the server at another voter, and reports whether that has succeeded.
+// neededOutsiders returns the published positions of the replicas outside the quorum, if too few other
+// nodes have voted to acknowledge the winner's commits.
+func neededOutsiders(now Records) (offers []record.Ballot) {
+	state := now.Failover.Value
+	recorded := now.Quorum.Value
+	history := now.History.Value
+	if state.Handover != nil || state.Report == nil || len(history) == 0 {
+		return nil
+	}
+	voters := slices.DeleteFunc(slices.Clone(state.Report.Ballots), func(b record.Ballot) bool { return b.Position.LSN == 0 })
+	if len(voters) > recorded.K { // They include the winner.
+		return nil
+	}
+	last := history[len(history)-1]
+	for _, name := range now.Alive {
+		node, _ := now.Member(name)
+		m := quorum.Member{Node: name, Incarnation: node.Incarnation}
+		if recorded.InD(m) || node.NoSync {
+			continue
+		}
+		// Only a replica that has verified its stream in the last term is known to have that primary's WAL.
+		if node.Pledge == last.ID && node.Timeline == last.Timeline {
+			offers = append(offers, record.Ballot{Member: m, Position: pg.Position{Timeline: node.Timeline, LSN: pg.LSN(node.XlogLSN)}})
+		}
+	}
+	return offers
+}
+
+// streamFrom points the server at another node, and reports whether that has succeeded.
 func (e *Elector) streamFrom(ctx context.Context, now Records, source string, held pg.Position) bool {
 	ctx, cancel := timectx.With(ctx, e.cfg.Clock, e.cfg.Timing.ElectionTimeout/2, "catching up")
 	defer cancel()

@@ -37,7 +37,7 @@ func TestSalvageSource(t *testing.T) {
 			Winner: quorum.Member{Node: "b", Incarnation: "1"},
 			Report: &record.Report{By: "operator", Ballots: []record.Ballot{ballot}},
 		}
-		require.Equal(t, tc.want, new(salvage).chooseSource(now, pg.Position{Timeline: 1, LSN: tc.held}), name)
+		require.Equal(t, tc.want, new(salvage).chooseSource(now, forcedBallots(now), pg.Position{Timeline: 1, LSN: tc.held}), name)
 	}
 }
 

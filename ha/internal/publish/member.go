@@ -132,6 +132,7 @@ func (v View) awaited(next stored.Member) string {
 		{"warm buffers", before.Cold() != next.Cold()},
 		{"upstream", before.Follows != next.Follows},
 		{"evidence", evidenceChanged(before.Fitness, next.Fitness)},
+		{"position for the next primary", !isRecorded && v.Records.Failover.Value.Open() && before.XlogLSN != next.XlogLSN},
 		{"suspicion", before.Missing != next.Missing},
 		{"unreachable primary", before.Unreachable != next.Unreachable || !slices.Equal(before.Reaches, next.Reaches)},
 		{"quorum on disk", !v.Leads && isRecorded && before.SeenQuorum != next.SeenQuorum},
