@@ -33,7 +33,7 @@ func TestDiskWithoutADeviceHangsOnlyAfterALongWait(t *testing.T) {
 	clk.Add(unmeteredPatience)
 	require.ErrorContains(t, check(10*time.Millisecond), "completes no writes")
 
-	reader, err := os.OpenFile(pipe, os.O_RDWR, 0) //nolint:gosec // the test's own file
+	reader, err := os.OpenFile(pipe, os.O_RDWR, 0)
 	require.NoError(t, err)
 	require.NoError(t, check(time.Minute))
 	require.NoError(t, reader.Close())

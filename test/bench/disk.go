@@ -59,7 +59,7 @@ func (d disk) fail() error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(unix.IoctlSetPointerInt(int(dir.Fd()), shutdown, flushLog), dir.Close()) //nolint:gosec // a descriptor fits
+	return errors.Join(unix.IoctlSetPointerInt(int(dir.Fd()), shutdown, flushLog), dir.Close())
 }
 
 // fill takes all free space, until the ballast is removed.

@@ -96,9 +96,9 @@ func TestPage(t *testing.T) {
 func TestWorstPage(t *testing.T) {
 	t.Parallel()
 	r, to := recorded(), &part{Section: sectionWorst}
-	for scenario, seconds := range map[string][]time.Duration{hostScenario: {1, 2, 9}, "port": {4, 4, 5}, "loss": {7, 8, 8}} {
+	for scenario, seconds := range map[string][]int{hostScenario: {1, 2, 9}, "port": {4, 4, 5}, "loss": {7, 8, 8}} {
 		for _, s := range seconds {
-			r.add(to, measured{System: ours, Scenario: scenario, Outage: s * time.Second}, false)
+			r.add(to, measured{System: ours, Scenario: scenario, Outage: time.Duration(s) * time.Second}, false)
 		}
 	}
 	r.add(to, measured{System: "patroni", Scenario: "loss", Outage: 20 * time.Second, Capped: true}, false)

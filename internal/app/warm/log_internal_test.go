@@ -44,7 +44,7 @@ func TestRepeatedFailuresAreLoggedOnce(t *testing.T) {
 
 		log.Reset()
 		for range 3 {
-			w.createLoadFunctions(t.Context(), map[uint64]string{1: "shop"})
+			require.NoError(t, w.createLoadFunctions(t.Context(), map[uint64]string{1: "shop"}))
 		}
 		require.Equal(t, 1, strings.Count(log.String(), "\n"))
 	})

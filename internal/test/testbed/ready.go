@@ -33,7 +33,8 @@ func CheckHealthy(r stored.Cluster, n int, mode quorum.Mode) error {
 		voters -= max(0, len(layout.In(zone))-layout.Limit(zone))
 	}
 	recorded, members, k := r.Quorum.Value, voters-1, voters/2 // k is half of the members, rounded up
-	state := "quorum" // in pg_stat_replication; sync mode uses ANY too
+	// This is the state in pg_stat_replication. Sync mode uses ANY too.
+	state := "quorum"
 	switch mode {
 	case quorum.ModeSync:
 		members, k = min(members, 1), min(members, 1)
