@@ -56,8 +56,8 @@ b store   epoch_manager: acquire
 # 5. Each member isolates its server before it votes, so a cannot get another commit acknowledged.
 c server  stop receiving WAL
 b server  stop receiving WAL
-c store   election/2/c: WAL ends at 0/1001128
 b store   election/2/b: WAL ends at 0/1001128
+c store   election/2/c: WAL ends at 0/1001128
 
 # 6. Every acknowledged commit is on b or c. Their positions are equal, so the name decides.
 b store   failover_state: election 2, won by b
@@ -90,15 +90,15 @@ b store   quorum: b + ANY 1 (c)
 a server  immediate shutdown
 - the network of a returns
 
-# 12. a starts as a standby and finds that it has WAL that b lacks.
+# 12. a starts as a standby, so b enables fast failover again. Then a finds that it has WAL that b lacks.
 a server  start
+b store   quorum: b + ANY 1 (c), deposable
 a server  fast shutdown
 a server  rewind
 a server  start
 a server  set the upstream
 
-# 1 and 11 again. With a running again, b enables fast failover and adds a to the quorum.
-b store   quorum: b + ANY 1 (c), deposable
+# 11 again. b adds a to the quorum.
 b store   quorum: b + ANY 1 (a, c), deposable
 `
 
