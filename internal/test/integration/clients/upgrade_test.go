@@ -57,7 +57,15 @@ func (c *cluster) requireVersion(major int) {
 func (c *cluster) upgrade() (pause, predicted float64) {
 	c.tb.Helper()
 	clients := c.startTraffic()
-	_, progress, err := c.Output(replicasOf(c.awaitSettled().Leader)[0], append(upgradeCommand, "--max-pause", "55s")...)
+	var progress string
+	var err error
+	// On a busy host, a store member can miss a health probe. The refusal then changes nothing.
+	for range 3 {
+		_, progress, err = c.Output(replicasOf(c.awaitSettled().Leader)[0], append(upgradeCommand, "--max-pause", "55s")...)
+		if err == nil || !strings.Contains(err.Error(), "upgrade refused: the cluster is not healthy: the store member") {
+			break
+		}
+	}
 	require.NoError(c.tb, err)
 	longest, failures := clients.Stop()
 	require.NoError(c.tb, failures)

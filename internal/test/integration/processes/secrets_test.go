@@ -40,7 +40,7 @@ backup:
   command: [/bin/sh, -c, 'KEY=Planted-backup false', '{dir}']
   restore_command: KEY=Planted-restore; sleep 0.1; cp 'DIR/%f' "%p" || { echo "bad key $KEY"; exit 1; }
 callbacks:
-  on_start: [sh, -c, 'KEY=Planted-start; sleep 0.1; echo "bad key $KEY"; exit 1']
+  on_start: [sh, -c, 'KEY=Planted-start; sleep 2.01; echo "bad key $KEY"; exit 1']
   on_role_change: [sh, -c, 'KEY=Planted-role sleep 0.1']
   on_stop: [/missing/notify, 'https://chat.example/Planted-stop']
 pooler:
@@ -294,7 +294,8 @@ func watchProcessList(t *testing.T) (seen func() string) {
 		stop()
 		sampler.Wait()
 		text := strings.Join(slices.Collect(maps.Keys(lines)), "\n")
-		require.Contains(t, text, "sleep 0.1")
+		// On a busy host, one sample can take longer than the short commands run.
+		require.True(t, strings.Contains(text, "sleep 2.01"), "the samples lack the on_start callback")
 		return text
 	}
 }
