@@ -31,6 +31,7 @@ func TestPendingVersionHasItsOwnNote(t *testing.T) {
 
 func TestSlowFailoverNamesTheMode(t *testing.T) {
 	t.Parallel()
-	require.Contains(t, describeSlowFailover("sync"), "sync")
+	require.Contains(t, describeSlowFailover("async"), "async")
+	require.NotContains(t, describeSlowFailover("sync"), "sync")
 	require.NotContains(t, describeSlowFailover("quorum"), "quorum")
 }

@@ -49,10 +49,10 @@ func otherProblems(problems, warnings []pg.Warning) []pg.Warning {
 
 // describeSlowFailover states that fast failover is off, and names the mode if that is the reason.
 func describeSlowFailover(mode string) string {
-	if quorum.Mode(mode) == quorum.ModeQuorum {
-		return "fast failover is off"
+	if quorum.Mode(mode) == quorum.ModeAsync {
+		return "fast failover is off in async mode"
 	}
-	return "fast failover is off in " + mode + " mode"
+	return "fast failover is off"
 }
 
 // withCode prefixes a warning with the code that identifies its runbook.
@@ -85,9 +85,10 @@ func writeHead(text *strings.Builder, v View) {
 		switch {
 		case v.Quorum.ManualFailover:
 			line("failover", "manual: after the loss of the primary, writes resume only when you run pghad failover")
+		case v.Maintenance != nil: // No failover starts.
 		case v.Quorum.Silence != "":
 			line("failover", "starts when the primary has not responded for %s", v.Quorum.Silence)
-		case v.Verdict.Code == clusterstate.Accepting && v.Maintenance == nil && len(v.Nodes) > 1:
+		case v.Verdict.Code == clusterstate.Accepting && len(v.Nodes) > 1:
 			line("failover", "warning (%s): %s, so a failover waits for up to timing.ttl", warn.SlowFailover, describeSlowFailover(v.Quorum.Mode))
 		}
 	}

@@ -118,7 +118,7 @@ func writeQuorumDetail(text *strings.Builder, e view.Explanation) {
 	}
 	if e.Term != nil {
 		after := "when the primary's leader lock expires (timing.ttl)"
-		if quorum.Mode(q.Mode) != quorum.ModeQuorum {
+		if quorum.Mode(q.Mode) == quorum.ModeAsync {
 			after += ", because " + describeSlowFailover(q.Mode)
 		}
 		if q.Silence != "" {
