@@ -229,10 +229,7 @@ func (c *Controller) OnDisk(ctx context.Context) (pg.OnDisk, error) {
 // the write of the next check, because a disk that stalls repeatedly but still completes writes is
 // slow rather than dead.
 func (c *Controller) SelfCheck(ctx context.Context) error {
-	if err := c.selfChecks.selfCheck(ctx); err != nil {
-		return fmt.Errorf("self-check: %w", err)
-	}
-	return nil
+	return c.selfChecks.selfCheck(ctx)
 }
 
 // Follow implements pg.Controller. A server that has run with a placeholder history file (see

@@ -54,6 +54,7 @@ func TestProblems(t *testing.T) {
 			"invalid duration", minimal + "timing: {ttl: 10 seconds}\n", nil,
 			`FILE:9:15: timing.ttl: "10 seconds" is not a valid duration; use a number with a unit (ms, s, m, h or d), such as 10s or 500ms`,
 		},
+		{"negative duration that may be zero", minimal + "timing: {hang: -1s}\n", nil, "FILE:9:16: timing.hang: -1s must not be negative, for example 2s"},
 		{"negative duration", minimal + "timing: {ttl: -10s}\n", nil, "FILE:9:15: timing.ttl: -10s must be greater than zero, for example 10s"},
 		{"duration in the environment", minimal, []string{"PGHAD_TIMING_TTL=10"}, "PGHAD_TIMING_TTL: timing.ttl: 10 has no unit; did you mean 10s?"},
 		{"unknown variable", minimal, []string{"PGHAD_TIMING_TLL=10s"}, "PGHAD_TIMING_TLL: unknown environment variable; did you mean PGHAD_TIMING_TTL?"},

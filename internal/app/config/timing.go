@@ -51,7 +51,11 @@ func (l *loader) checkTiming() {
 		invalid := *d < 0 || *d == 0 && !key.zeroDisables
 		hasValue := key.Default != "" || l.isSet(key.Name)
 		if invalid && hasValue {
-			l.at(key.Name, fmt.Sprintf("%s must be greater than zero, for example %s", *d, cmp.Or(key.Default, "24h")))
+			rule := "must be greater than zero"
+			if key.zeroDisables {
+				rule = "must not be negative"
+			}
+			l.at(key.Name, fmt.Sprintf("%s %s, for example %s", *d, rule, cmp.Or(key.Default, "24h")))
 			return
 		}
 	}
