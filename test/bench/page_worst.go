@@ -50,7 +50,7 @@ func (r *results) writeWorst(text *report) {
 	text.paragraphf(`Each value is the longest wait of the [usual clients](#method) or of one more that connects for each row,
 		whichever is longer. A single value is from one run. A fault lasts until both have written for %s without a timeout,
 		or for at most %s. Each node has an ext4 file system on a loop device. A failed disk returns I/O errors, and a hung
-		disk is a frozen file system. A node has rejoined once the primary shows it as streaming. The store outage lasts for %s. Patroni always runs in synchronous mode, and %d of its
+		disk is a frozen file system. The store outage lasts for %s. Patroni always runs in synchronous mode, and %d of its
 		clusters run at once. A cluster is replaced after %d faults, because pghad [backs off](failover.md#hangs) after
 		repeated failovers.`, duration(calmLength), duration(patience), duration(lostStore), worstLanes, faultsPerCluster)
 }

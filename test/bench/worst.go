@@ -142,24 +142,12 @@ func (p *play) dieAfterRejoin(ctx context.Context) error {
 		err = p.system.startNode(ctx, p.leader)
 	}
 	if err == nil {
-		err = p.awaitCaughtUp(ctx, next)
+		err = p.awaitStreaming(ctx)
 	}
 	if err != nil {
 		return err
 	}
 	return p.die(ctx, next)
-}
-
-// awaitCaughtUp waits until a primary has sent all its earlier WAL to both replicas. Before that, its death
-// would be the fault of a second host.
-func (p *play) awaitCaughtUp(ctx context.Context, primary string) error {
-	return testbed.Until(ctx, 10*time.Millisecond, "both replicas to stream", func(ctx context.Context) error {
-		found, err := p.system.query(ctx, primary, "SELECT pid FROM pg_stat_replication WHERE state = 'streaming'")
-		if err == nil && len(found) < len(names)-1 {
-			err = fmt.Errorf("%d stream", len(found))
-		}
-		return err
-	})
 }
 
 func (p *play) dieAfterAgentRestart(ctx context.Context) error {
