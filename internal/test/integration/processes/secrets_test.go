@@ -295,7 +295,7 @@ func watchProcessList(t *testing.T) (seen func() string) {
 		sampler.Wait()
 		text := strings.Join(slices.Collect(maps.Keys(lines)), "\n")
 		// On a busy host, one sample can take longer than the short commands run.
-		require.True(t, strings.Contains(text, "sleep 2.01"), "the samples lack the on_start callback")
+		require.Contains(t, text, "sleep 2.01")
 		return text
 	}
 }
