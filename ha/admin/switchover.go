@@ -320,7 +320,7 @@ func (o *Operator) CancelSwitchover(ctx context.Context, id, by string) error {
 	if err != nil {
 		return err
 	}
-	reason := "canceled before it started"
+	reason := stored.SwitchoverCanceled
 	if by != "" {
 		reason += ", by " + by
 	}

@@ -2,10 +2,12 @@ package api
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/pghad/pghad/internal/httpcommand"
@@ -18,9 +20,21 @@ const (
 	streamKeepAlive = 15 * time.Second
 )
 
-// events streams server-sent events until the client disconnects or a write blocks for
-// writeTimeout.
+// events serves GET /events. A client that accepts only JSON gets the events so far, and any other
+// client gets a stream.
 func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
+	position := cmp.Or(r.Header.Get("Last-Event-ID"), r.URL.Query().Get("after"))
+	if !acceptsJSON(r) || strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
+		h.streamEvents(w, r, position)
+		return
+	}
+	events, _, _ := h.cfg.Feed.since(position, h.cfg.Wall())
+	reply(w, http.StatusOK, append([]Event{}, events...))
+}
+
+// streamEvents sends server-sent events until the client disconnects or a write blocks for
+// writeTimeout.
+func (h *Handler) streamEvents(w http.ResponseWriter, r *http.Request, position string) {
 	select {
 	case h.streams <- struct{}{}:
 		defer func() { <-h.streams }()
@@ -31,10 +45,6 @@ func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, stop := httpcommand.LongRunning(h.lifetime, w, r)
 	defer stop()
-	position := r.Header.Get("Last-Event-ID")
-	if position == "" {
-		position = r.URL.Query().Get("after")
-	}
 	w.Header().Set("Content-Type", "text/event-stream; charset=utf-8")
 	s := stream{handler: h, w: w, control: http.NewResponseController(w)}
 	var text bytes.Buffer

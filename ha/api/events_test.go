@@ -168,6 +168,46 @@ func TestNewClusterHasNoOutage(t *testing.T) {
 	require.Equal(t, "outage|a|over|a is accepting connections", brief(e))
 }
 
+// TestPolledEvents verifies the JSON form of the events, with a restart and a canceled switchover.
+func TestPolledEvents(t *testing.T) {
+	t.Parallel()
+	feed := api.NewFeed()
+	handler := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Feed: feed})
+	position := "begin"
+	poll := func() (texts []string) {
+		r := httptest.NewRequestWithContext(local("127.0.0.1"), http.MethodGet, "/events?after="+position, nil)
+		r.Header.Set("Accept", "application/json")
+		var events []api.Event
+		require.NoError(t, json.Unmarshal(do(handler, r).Body.Bytes(), &events))
+		require.NotNil(t, events)
+		for _, e := range events {
+			position = e.ID
+			texts = append(texts, brief(e))
+		}
+		return texts
+	}
+	status := statusWithLeader("a", 7)
+	status.Name = "a"
+	note := func(started time.Time) {
+		status.Server.StartedAt = started
+		feed.Note(status)
+	}
+	note(time.Time{})
+	require.Equal(t, []string{"state|a|over|a is the leader"}, poll())
+	note(time.Unix(1, 0))
+	note(time.Time{})
+	note(time.Unix(1, 0))
+	require.Empty(t, poll(), "neither the first start nor a failed status query is a restart")
+	note(time.Time{})
+	note(time.Unix(2, 0))
+	require.Equal(t, []string{"restart|a||PostgreSQL on a has restarted"}, poll())
+
+	status.Records.SwitchoverState.Value = record.SwitchoverFailed
+	status.Records.Switchover.Value.Reason = stored.SwitchoverCanceled
+	feed.Note(status)
+	require.Equal(t, []string{"switchover||failed|switchover canceled before it started"}, poll())
+}
+
 // TestEventsOfACluster verifies the events that an uninvolved node reports for a switchover.
 func TestEventsOfACluster(t *testing.T) {
 	t.Parallel()

@@ -61,6 +61,8 @@ const (
 	// EventStore reports this node's access to the store. State is "away" when the node cannot read
 	// the store, and "back" when access is restored. The node observes no other events in between.
 	EventStore EventType = "store"
+	// eventRestart reports that this node's server has started again. State is "".
+	eventRestart EventType = "restart"
 )
 
 const (
@@ -109,6 +111,8 @@ type snapshot struct {
 	maintenance record.MaintenanceMode
 	roles       map[string]string
 	away        string // the error from reading the store, if any
+	self        string
+	started     time.Time // when this node's server was last known to have started
 }
 
 // snapshotOf extracts a snapshot from a node's status.
@@ -117,6 +121,7 @@ func snapshotOf(status ha.NodeStatus) *snapshot {
 	s := &snapshot{
 		leader: r.Leader.Holder, election: r.Failover.Value, switchover: r.Switchover.Value, phase: r.SwitchoverState.Value,
 		maintenance: r.Maintenance.Mode.Value, roles: make(map[string]string, len(r.Members)), away: status.StoreErr,
+		self: status.Name, started: status.Server.StartedAt,
 	}
 	for _, m := range r.Members {
 		s.roles[m.Name] = m.Value.Role
@@ -159,6 +164,9 @@ func (f *Feed) Note(status ha.NodeStatus) {
 	if before == nil { // Without an earlier primary, as in a new cluster, no outage has begun.
 		return
 	}
+	if now.started.IsZero() { // The server is not running.
+		now.started = before.started
+	}
 	if events := f.changes(before, now, status.At); len(events) > 0 {
 		names := clusterstate.ShortNames(*status.Records)
 		for _, e := range events {
@@ -200,6 +208,11 @@ func (f *Feed) changes(before, now *snapshot, at time.Time) []Event {
 			Text:   "this node can reach the store again",
 		})
 	}
+	add(!before.started.IsZero() && !now.started.Equal(before.started), Event{
+		Type: eventRestart,
+		Node: now.self,
+		Text: "PostgreSQL on " + now.self + " has restarted",
+	})
 	add(before.maintenance != now.maintenance, Event{
 		Type:   EventMaintenance,
 		State:  maintenanceText(now.maintenance),
@@ -211,7 +224,7 @@ func (f *Feed) changes(before, now *snapshot, at time.Time) []Event {
 		Node:   cmp.Or(now.switchover.Target.Node, now.switchover.Destination),
 		State:  string(now.phase),
 		Before: string(before.phase),
-		Text:   sentenceOf("switchover "+string(now.phase), now.switchover.Reason),
+		Text:   switchoverText(now.phase, now.switchover.Reason),
 	})
 	add(before.election.ID != now.election.ID || before.election.Phase != now.election.Phase, Event{
 		Type:   EventElection,
@@ -273,6 +286,13 @@ func leaderText(leader string) string {
 		return "there is no leader"
 	}
 	return leader + " is the leader"
+}
+
+func switchoverText(phase record.SwitchoverPhase, reason string) string {
+	if phase == record.SwitchoverFailed && strings.HasPrefix(reason, stored.SwitchoverCanceled) {
+		return "switchover " + reason
+	}
+	return sentenceOf("switchover "+string(phase), reason)
 }
 
 func electionText(state stored.FailoverState) string {
@@ -343,7 +363,7 @@ func (f *Feed) state(position, after string, now time.Time) Event {
 			e.Text += ", and no primary is accepting connections: " + s.why
 		}
 	}
-	if after != "" {
+	if after != "" && after != fromBegin {
 		e.Text += fmt.Sprintf("; events after %.40q are not available on this node", after)
 	}
 	return e

@@ -19,7 +19,12 @@ const pagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; con
 
 // pageRoutes returns the handlers for the web UI at /ui and for its assets.
 func pageRoutes() map[string]http.HandlerFunc {
-	routes := map[string]http.HandlerFunc{}
+	routes := map[string]http.HandlerFunc{
+		"/ui/": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Location", "../ui") // relative, because a reverse proxy may add a prefix
+			w.WriteHeader(http.StatusPermanentRedirect)
+		},
+	}
 	files, err := pageFiles.ReadDir("page")
 	if err != nil { // the files are embedded, so this cannot fail
 		panic("api: " + err.Error())

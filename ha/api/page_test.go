@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -51,7 +52,14 @@ func getWithExplainer(t *testing.T, explain api.Explainer, path, accept string) 
 func TestPageIsSelfContained(t *testing.T) {
 	t.Parallel()
 	explain := func() (any, string) { return nil, "" }
-	for path, kind := range map[string]string{"/ui": "text/html", "/ui/page.js": "javascript", "/ui/events.js": "javascript", "/ui/page.css": "text/css"} {
+	kinds := map[string]string{"/ui": "text/html", "/ui/": "text/html", "/ui/page.css": "text/css"}
+	scripts, err := filepath.Glob("page/*.js")
+	require.NoError(t, err)
+	require.NotEmpty(t, scripts)
+	for _, script := range scripts {
+		kinds["/ui/"+filepath.Base(script)] = "javascript"
+	}
+	for path, kind := range kinds {
 		status, header, text := getWithExplainer(t, explain, path, "*/*")
 		require.Equal(t, http.StatusOK, status, path)
 		require.Contains(t, header.Get("Content-Type"), kind)

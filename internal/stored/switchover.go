@@ -59,3 +59,6 @@ func (c Cluster) ShownSwitchover() string {
 		At        time.Time `json:"scheduled_at"`
 	}{asked.Destination, asked.Due}))
 }
+
+// SwitchoverCanceled is the start of the Reason of a switchover that an operator has canceled.
+const SwitchoverCanceled = "canceled before it started"

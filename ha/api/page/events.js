@@ -1,19 +1,11 @@
 // The event log. The events of one switchover or failover are grouped into a single expandable line.
-// Text is always inserted as text, never as HTML.
+
+import { element, formatTime } from "./dom.js";
 
 const maxLines = 200;
 const groupWindow = 15000; // in ms; role and phase changes up to this long after the end of a group still belong to it
 let current = null; // the most recent group, which may still receive events
 let planned = null; // the line and event of a scheduled switchover
-
-export const formatTime = (value) => new Date(value).toLocaleString(undefined, { dateStyle: "short", timeStyle: "medium" });
-
-export function element(name, text, attributes = {}) {
-  const created = document.createElement(name);
-  if (text !== undefined) created.textContent = text;
-  for (const [key, value] of Object.entries(attributes)) created.setAttribute(key, value);
-  return created;
-}
 
 // belongs reports whether an event is part of a group.
 function belongs(event, group) {
@@ -22,7 +14,10 @@ function belongs(event, group) {
     case "role": return !late;
     case "leader": case "election": return !group.ended || !late && event.node === group.to;
     case "outage": return !group.ended && !(event.state === "begun" && group.begun);
-    case "switchover": return !late && !(startsGroup(event) && (group.planned || group.ended));
+    case "switchover":
+      // A request that has not started, or is canceled before it does, is no part of an earlier operation.
+      if (event.state === "scheduled" || event.state === "failed" && event.before === "scheduled") return false;
+      return !late && !(startsGroup(event) && (group.planned || group.ended));
     default: return false;
   }
 }
@@ -72,8 +67,8 @@ function summarize(group) {
   return [`${what}${direction}${waited && `, ${waited}`}`, group.planned ? "plain" : "warn"];
 }
 
-function line(list, at, kind, content) {
-  const item = element("li", undefined, { "data-kind": kind });
+export function addLine(list, at, kind, content) {
+  const item = element("li", [], { "data-kind": kind });
   item.append(element("time", formatTime(at), { datetime: at }), content);
   list.prepend(item);
   while (list.childElementCount > maxLines) list.lastElementChild.remove();
@@ -86,7 +81,7 @@ export function addHistory(list, history) {
   const oldest = Date.parse(list.lastElementChild?.querySelector("time").dateTime ?? new Date().toISOString());
   for (const [, , cause, at, primary, loss] of history.toReversed()) {
     if (!(Date.parse(at) + 1000 <= oldest) || list.childElementCount >= maxLines) continue; // the history has whole seconds
-    const item = element("li", undefined, { "data-kind": loss ? "bad" : "plain" });
+    const item = element("li", [], { "data-kind": loss ? "bad" : "plain" });
     item.append(element("time", formatTime(at), { datetime: at }), element("span", `${primary} became the primary (${cause})${loss ? "; commits may have been lost" : ""}`));
     list.append(item);
   }
@@ -96,14 +91,14 @@ export function addHistory(list, history) {
 export function addEvent(list, event) {
   if (!current || !belongs(event, current)) {
     if (!startsGroup(event)) {
-      const item = line(list, event.at, event.type === "store" && event.state === "away" ? "warn" : "plain", element("span", event.text));
+      const item = addLine(list, event.at, event.type === "store" && event.state === "away" ? "warn" : "plain", element("span", event.text));
       if (event.type === "switchover" && event.state === "scheduled") planned = { item, event };
       return;
     }
     const details = element("details");
     current = { summary: element("summary"), steps: element("ol"), started: Date.parse(event.at) };
     details.append(current.summary, current.steps);
-    current.item = line(list, event.at, "plain", details);
+    current.item = addLine(list, event.at, "plain", details);
     if (planned && event.type === "switchover" && Date.parse(event.at) - Date.parse(planned.event.at) < groupWindow) { // an immediate switchover
       planned.item.remove();
       addStep(planned.event);
@@ -119,6 +114,6 @@ export function addEvent(list, event) {
 
 function addStep(event) {
   const step = element("li");
-  step.append(element("time", new Date(event.at).toLocaleTimeString(undefined, { timeStyle: "medium" }), { datetime: event.at }), element("span", event.text));
+  step.append(element("time", new Date(event.at).toLocaleTimeString([], { timeStyle: "medium" }), { datetime: event.at }), element("span", event.text));
   current.steps.append(step);
 }

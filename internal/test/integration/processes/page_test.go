@@ -1,20 +1,13 @@
 package processes_test
 
 import (
-	"bytes"
-	"context"
-	"encoding/base64"
-	"encoding/json"
-	"flag"
-	"fmt"
-	"io"
 	"net/http"
+	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -22,97 +15,6 @@ import (
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
-
-var picture = flag.String("picture", "", "write a screenshot of the web UI after the failover to this file")
-
-// browser controls Chromium through the WebDriver protocol.
-type browser struct {
-	c       *cluster
-	session string // URL
-	ending  bool   // the test's context is already canceled
-}
-
-func startBrowser(c *cluster) *browser {
-	c.t.Helper()
-	t := c.t
-	const install = "scripts/install-deps page"
-	program, chromium := testbed.Need(t, "chromedriver", install), testbed.Need(t, "chromium", install)
-	ports, err := testbed.FreePorts(1)
-	require.NoError(t, err)
-	child, err := testbed.StartChild(exec.Command(program, "--port="+strconv.Itoa(ports[0])), 9)
-	require.NoError(t, err)
-	t.Cleanup(func() { require.NoError(t, child.Kill()) })
-	b := &browser{c: c, session: fmt.Sprintf("http://127.0.0.1:%d", ports[0])}
-	dir := t.TempDir()
-	var created struct{ SessionID string }
-	require.Eventually(t, func() bool {
-		return b.call(http.MethodPost, "/session", map[string]any{"capabilities": map[string]any{"alwaysMatch": map[string]any{
-			"browserName": "chrome", "goog:chromeOptions": map[string]any{"binary": chromium, "args": []string{
-				"--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--window-size=1100,1250", "--user-data-dir=" + filepath.Join(dir, "profile"),
-				"--disable-background-networking", "--disable-component-update", "--no-first-run", "--no-proxy-server",
-			}},
-		}}}, &created) == nil
-	}, waitTimeout, ttl/10, "Chromium did not start")
-	b.session += "/session/" + created.SessionID
-	t.Cleanup(func() { // killing the driver would leave Chromium running
-		b.ending = true
-		require.NoError(t, b.call(http.MethodDelete, "", nil, nil))
-	})
-	return b
-}
-
-// call sends one WebDriver command.
-func (b *browser) call(method, path string, input, output any) error {
-	var body []byte
-	if input != nil {
-		var err error
-		if body, err = json.Marshal(input); err != nil {
-			return err
-		}
-	}
-	ctx := b.c.waitCtx()
-	if b.ending {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(context.Background(), waitTimeout)
-		defer cancel()
-	}
-	request, err := http.NewRequestWithContext(ctx, method, b.session+path, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close() //nolint:errcheck // read-only
-	text, err := io.ReadAll(response.Body)
-	if err != nil {
-		return err
-	}
-	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s %s: %s: %.300s", method, path, response.Status, text)
-	}
-	if output == nil {
-		return nil
-	}
-	return json.Unmarshal(text, &struct {
-		Value any `json:"value"`
-	}{output})
-}
-
-// run executes a JavaScript function body in the page.
-func (b *browser) run(script string, output any) error {
-	return b.call(http.MethodPost, "/execute/sync", map[string]any{"script": script, "args": []any{}}, output)
-}
-
-// await waits until the page shows the given text, without reloading it.
-func (b *browser) await(text string) {
-	b.c.t.Helper()
-	shown := ""
-	require.Eventually(b.c.t, func() bool {
-		return b.run("return document.body.innerText", &shown) == nil && strings.Contains(shown, text)
-	}, waitTimeout, ttl/20, "the page does not show %q", text)
-}
 
 // TestPage verifies that the web UI shows a failover without a reload, and that its actions ask for
 // confirmation and work with the keyboard.
@@ -122,13 +24,7 @@ func TestPage(t *testing.T) {
 	// The browser can starve the nodes for longer than the short request timeout of the other tests.
 	c := startAs(t, testbed.ClusterConfig{Timing: ha.Timing{}.Defaults(), Parameters: map[string]string{"wal_level": "logical"}}, "etcd", 3)
 	b := startBrowser(c)
-	records, err := c.Records(c.waitCtx())
-	require.NoError(t, err)
-	for _, m := range records.Members {
-		if m.Name == "c" {
-			require.NoError(t, b.call(http.MethodPost, "/url", map[string]string{"url": m.Value.APIURL + "/ui"}, nil))
-		}
-	}
+	b.open(c.AgentURL("c") + "/ui")
 	b.await("Primary: a")
 	b.await("As seen by c")
 	c.superuser("a", "SELECT pg_create_logical_replication_slot('cdc', 'pgoutput')")
@@ -136,48 +32,44 @@ func TestPage(t *testing.T) {
 	c.superuser("a", "SELECT pg_drop_replication_slot('cdc')")
 	require.NoError(t, b.run("window.loadedOnce = true", nil))
 
-	// Use only the keyboard. The first action is the switchover to b.
-	require.NoError(t, b.run("document.querySelector('#actions button').focus()", nil))
-	var focused string
-	require.NoError(t, b.run("return document.activeElement.textContent", &focused))
-	require.Equal(t, "Switch over to b", focused)
-	keys := func(text string) {
-		var element map[string]string
-		require.NoError(t, b.call(http.MethodGet, "/element/active", nil, &element))
-		for _, id := range element {
-			require.NoError(t, b.call(http.MethodPost, "/element/"+id+"/value", map[string]string{"text": text}, nil))
-		}
+	// Use only the keyboard, more slowly than the page is refreshed. A warning would add a link.
+	require.Eventually(t, func() bool { return b.text("#details") == "" && !strings.Contains(b.text("body"), "cdc") }, waitTimeout, ttl/20)
+	for _, want := range []string{"a", "b", "Switch over to b"} {
+		b.key(keyTab)
+		b.awaitRefresh()
+		var focused string
+		b.must("return document.activeElement.textContent", &focused)
+		require.Equal(t, want, focused)
 	}
-	keys("\ue007") // Enter
+	b.key(keyEnter)
 	b.await("Make b the primary?")
 	b.await("All sessions on a will be terminated")
-	keys("\ue004") // Tab, from Cancel to the action
-	keys("\ue007")
+	b.key(keyTab) // from Cancel to the action
+	b.key(keyEnter)
 	b.await("Primary: b")
 	b.await("switchover from a to b, took")
 	b.await("Close")
 	b.picture("switchover")
-	keys("\ue007") // Enter: the focus is on Close
+	b.key(keyEnter) // The focus is on Close.
 	require.Eventually(t, func() bool {
 		var open bool
 		return b.run("return document.querySelector('dialog').open", &open) == nil && !open
 	}, waitTimeout, ttl/20)
-	press := func(label string) {
-		require.NoError(t, b.run("[...document.querySelectorAll('button')].find((b) => b.textContent === '"+label+"' && b.offsetParent).click()", nil), label)
-	}
 	for _, change := range []string{"Start maintenance", "End maintenance"} {
-		b.await(change)
-		press(change)
+		b.press(change)
 		b.await(change + " mode?")
-		require.NoError(t, b.run("document.querySelector('#ask-yes').click()", nil))
-		b.await("Close")
-		press("Close")
+		b.press(change)
+		b.await("Request accepted")
+		b.press("Close")
+		if change == "Start maintenance" {
+			b.awaitIn("#actions", "End maintenance")
+			require.Equal(t, "End maintenance", b.text("#actions"), "the other actions would be refused")
+		}
 	}
 	b.await("maintenance mode: off")
 	b.await("Start maintenance")
 
 	require.NoError(t, c.KillNode("b"))
-	b.await("no primary is accepting connections")
 	leader := c.awaitLeader("b")
 	b.await("Primary: " + leader)
 	b.await("failover from b to " + leader + ", recovered")
@@ -198,19 +90,131 @@ func TestPage(t *testing.T) {
 	require.Contains(t, restarted, "b became the primary (switchover)")
 }
 
-// picture saves a screenshot if -picture is set. A non-empty name is added to the file name as a
-// suffix.
-func (b *browser) picture(name string) {
-	if *picture == "" {
-		return
-	}
-	var encoded string
-	require.NoError(b.c.t, b.call(http.MethodGet, "/screenshot", nil, &encoded))
-	image, err := base64.StdEncoding.DecodeString(encoded)
+// TestPageOverTLS takes the web UI of a cluster from pghad init through situations in which it could
+// mislead an operator. Each step leaves the page of node c open.
+func TestPageOverTLS(t *testing.T) {
+	prove.Only(t, "page")
+	c := startAs(t, testbed.ClusterConfig{Timing: ha.Timing{}.Defaults(), Net: testbed.StartNet(t), Init: true}, testbed.StoreEmbedded, 3)
+	b := startBrowser(c)
+	b.logIn("c")
+	b.await("Primary: a")
+	b.checkManyWindows()
+	b.checkOutdatedConfirmation()
+	b.checkClosedDialog()
+	b.checkScheduledOperations()
+	b.checkPhone()
+
+	require.NoError(t, c.FreezeNode("c"))
+	b.requireUnknown()
+	require.NoError(t, c.ThawNode("c"))
+	b.await("Accepting writes")
+	b.awaitIn("#events", "the leader")
+	require.NoError(t, c.KillNode("c"))
+	b.requireUnknown()
+}
+
+// logIn opens a node's page with the API's password, which the browser then remembers.
+func (b *browser) logIn(node string) {
+	password, err := os.ReadFile(filepath.Join(filepath.Dir(b.c.CAFile()), "api-password"))
 	require.NoError(b.c.t, err)
-	path := *picture
-	if name != "" {
-		path = strings.TrimSuffix(path, ".png") + "-" + name + ".png"
+	address, err := url.Parse(b.c.AgentURL(node) + "/ui")
+	require.NoError(b.c.t, err)
+	address.User = url.UserPassword("pghad", strings.TrimSpace(string(password)))
+	b.open(address.String())
+	b.open(b.c.AgentURL(node) + "/ui/")
+}
+
+// checkManyWindows switches over to b while more windows are open than a browser has connections to one host.
+func (b *browser) checkManyWindows() {
+	t := b.c.t
+	var first string
+	require.NoError(t, b.call(http.MethodGet, "/window", nil, &first))
+	use := func(handle string) {
+		require.NoError(t, b.call(http.MethodPost, "/window", map[string]string{"handle": handle}, nil))
 	}
-	require.NoError(b.c.t, os.WriteFile(path, image, 0o644))
+	var others []string
+	for range 6 {
+		var created struct{ Handle string }
+		require.NoError(t, b.call(http.MethodPost, "/window/new", map[string]string{"type": "window"}, &created))
+		use(created.Handle)
+		b.open(b.c.AgentURL("c") + "/ui")
+		b.await("Primary: a")
+		others = append(others, created.Handle)
+	}
+	b.c.pghadOn("a", "switchover", "--yes", "--to", "b")
+	for _, handle := range others {
+		use(handle)
+		b.await("Primary: b")
+		require.NoError(t, b.call(http.MethodDelete, "/window", nil, nil))
+	}
+	use(first)
+	b.await("Primary: b")
+}
+
+// checkOutdatedConfirmation confirms the restart of a replica after it has become the primary.
+func (b *browser) checkOutdatedConfirmation() {
+	b.c.awaitHealthy("b")
+	b.press("Restart PostgreSQL on c")
+	b.await("Sessions on this replica")
+	b.c.pghadOn("a", "switchover", "--yes", "--to", "c")
+	b.c.awaitHealthy("c")
+	before := b.c.postmaster("c")
+	b.press("Restart PostgreSQL on c")
+	b.awaitIn("#ask-result[data-kind]", "Refused")
+	require.Equal(b.c.t, before, b.c.postmaster("c"))
+	b.press("Close")
+}
+
+// checkClosedDialog restarts the primary, and opens another confirmation before the result arrives.
+func (b *browser) checkClosedDialog() {
+	b.await("Primary: c")
+	b.press("Restart PostgreSQL on c")
+	b.await("This node is the primary")
+	b.must(`for (const id of ["#ask-yes", "#ask-no", "#actions button:last-child"]) document.querySelector(id).click()`, nil)
+	b.awaitIn("#events", `Your request "Restart PostgreSQL on c": restarted successfully`)
+	b.awaitIn("#events", "PostgreSQL on c has restarted")
+	require.Equal(b.c.t, "Start maintenance mode?", b.text("#ask-title"))
+	require.Empty(b.c.t, b.text("#ask-result"))
+	b.press("Cancel")
+	b.c.awaitHealthy("c")
+}
+
+// checkScheduledOperations schedules and cancels a restart and a switchover.
+func (b *browser) checkScheduledOperations() {
+	tomorrow := time.Now().Add(24 * time.Hour).Format(time.RFC3339)
+	b.c.pghadOn("a", "restart", "--yes", "--at", tomorrow, "a")
+	b.awaitIn("#nodes", "restart scheduled for")
+	b.c.pghadOn("a", "switchover", "--yes", "--at", tomorrow)
+	b.awaitIn("#events > li", "switchover scheduled")
+	require.NotContains(b.c.t, b.text("#actions"), "Switch over")
+	b.c.pghadOn("a", "switchover", "--yes", "--cancel")
+	b.awaitIn("#events > li", "switchover canceled")
+	require.NotContains(b.c.t, b.text("#events"), "failed")
+}
+
+// checkPhone gives a node five tags. On a narrow screen, each of them must stay on one line.
+func (b *browser) checkPhone() {
+	t := b.c.t
+	b.c.configureAll("tags: {free: {datacenter: frankfurt, environment: production, owner: payments, rack: seventeen, tier: critical}}")
+	b.awaitIn("#nodes", "tier: critical")
+	screen := map[string]any{"width": 390, "height": 844, "deviceScaleFactor": 1, "mobile": true}
+	require.NoError(t, b.call(http.MethodPost, "/goog/cdp/execute", map[string]any{"cmd": "Emulation.setDeviceMetricsOverride", "params": screen}, nil))
+	var found struct{ Width, Tallest float64 }
+	b.must(`const heights = [...document.querySelectorAll(".tag")].map((tag) => tag.offsetHeight / parseFloat(getComputedStyle(tag).lineHeight));
+		return { Width: document.documentElement.scrollWidth, Tallest: Math.max(...heights) }`, &found)
+	require.InDelta(t, 390, found.Width, 0, "the width of the page")
+	require.InDelta(t, 1, found.Tallest, 0.1, "the lines of the tallest tag")
+	b.picture("phone")
+}
+
+// requireUnknown waits until the page has noticed that its node does not respond.
+func (b *browser) requireUnknown() {
+	t := b.c.t
+	t.Helper()
+	b.awaitIn("#verdict", "Could not query this node")
+	var title string
+	b.must("return document.title", &title)
+	require.Contains(t, title, "unknown")
+	require.NotRegexp(t, "Accepting|primary|streaming", b.text("#verdict")+b.text("#nodes"))
+	require.Empty(t, b.text("#actions"))
 }
