@@ -1,5 +1,13 @@
 package embedded
 
+import (
+	"context"
+
+	"go.etcd.io/etcd/server/v3/embed"
+
+	"github.com/pghad/pghad/internal/app/config"
+)
+
 // PortTimeout is how long an agent waits for its member's ports to become free.
 const PortTimeout = portTimeout
 
@@ -13,3 +21,8 @@ var CheckPorts = checkPorts
 const Quota = 8 << 20
 
 func init() { quota = Quota } //nolint:gochecknoinits // the members of parallel tests read it
+
+// JoinUnreached makes one attempt to join as a member that no other member has reached.
+func JoinUnreached(ctx context.Context, cfg *config.Config) (why string) {
+	return join(ctx, cfg, new(embed.Config), new(callers))
+}

@@ -69,7 +69,7 @@ func bootstrapOrJoin(ctx context.Context, configured *config.Config, settings *e
 			settings.InitialClusterToken = token(cfg, rand.Text())
 			return identity.forget()
 		}
-		why, err := tryBootstrapOrJoin(ctx, cfg, settings, identity)
+		why, err := tryBootstrapOrJoin(ctx, cfg, settings, identity, listener.callers)
 		if err != nil {
 			return err
 		}
@@ -102,7 +102,7 @@ var errRestored = errors.New("a snapshot was restored")
 
 // tryBootstrapOrJoin makes one attempt to bootstrap or join the etcd cluster. It returns a
 // description of what the member is waiting for, or an empty string if the member can start.
-func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Config, identity *identity) (why string, err error) {
+func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Config, identity *identity, callers *callers) (why string, err error) {
 	peerStates, err := probePeers(ctx, cfg, settings)
 	if err != nil {
 		return "", err
@@ -131,7 +131,7 @@ func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed
 	first := slices.Min(slices.Collect(maps.Keys(cfg.DCS.Embedded.Members)))
 	switch {
 	case storeExists:
-		return join(ctx, cfg, settings), nil
+		return join(ctx, cfg, settings, callers), nil
 	case len(unreachable) > 0:
 		return strings.Join(unreachable, ", ") + " to respond, in case the store's data is there; " + describeStates(peerStates), nil
 	case len(disagreeing) > 0:
@@ -186,7 +186,7 @@ func storeID(cfg *config.Config, identity string) string {
 
 // join adds this member to the existing cluster. It returns what the member is waiting for, or an
 // empty string on success.
-func join(ctx context.Context, cfg *config.Config, settings *embed.Config) (why string) {
+func join(ctx context.Context, cfg *config.Config, settings *embed.Config, callers *callers) (why string) {
 	client, err := connect(cfg, others(cfg))
 	if err != nil {
 		return err.Error()
@@ -213,6 +213,9 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config) (why 
 		// whose kernel still accepts connections.
 		case m.Responds(), m.URL != url && m.listens(ctx):
 			return fmt.Sprintf("pghad to be stopped at %s, where node %s is still running", m.Address(), m.Node)
+		// A clone of the host can have the same address on another network, where it cannot see the original.
+		case m.URL == url && !callers.areMajority(members, m):
+			return "the other members to reach it at " + url + "; check the firewall, and whether this host is a copy of node " + cfg.Node
 		default:
 			if _, err := client.MemberRemove(requestCtx, m.id); err != nil {
 				return "the other members to remove its previous membership: " + err.Error()

@@ -81,6 +81,25 @@ func TestRunningMemberIsNotReplaced(t *testing.T) {
 	awaitVoters(t, all[0], 3, ids["c"])
 }
 
+// TestCopyDoesNotReplaceAMember verifies that a member is replaced only from a host that the other
+// members reach at its address. A copy behind NAT has that address too.
+func TestCopyDoesNotReplaceAMember(t *testing.T) {
+	t.Parallel()
+	all := threeNodes(t, "http")
+	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
+	awaitMembers(t, all[0], allServing)
+	ids := awaitVoters(t, all[0], 3)
+	stops[2]()
+	require.Eventually(t, func() bool {
+		return strings.Contains(embedded.JoinUnreached(t.Context(), all[2]), "is a copy")
+	}, eventTimeout, 100*time.Millisecond)
+	require.Equal(t, ids, awaitVoters(t, all[0], 3))
+
+	wipe(t, all[2])
+	run(t, all[2])
+	awaitVoters(t, all[0], 3, ids["c"])
+}
+
 // TestRepairWithoutData verifies that empty members whose lists differ do not create separate
 // stores, and that a repair creates one store for all of them.
 func TestRepairWithoutData(t *testing.T) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.etcd.io/etcd/server/v3/embed"
 
 	"github.com/pghad/pghad/internal/app/config"
@@ -43,8 +44,39 @@ type peerState struct {
 
 // emptyMemberServer tells the other members that this member has no data.
 type emptyMemberServer struct {
-	server *http.Server
-	served chan struct{}
+	server  *http.Server
+	served  chan struct{}
+	callers *callers
+}
+
+// callers records the members that have reached this process at its peer URL. A member keeps dialing
+// each peer that it has no connection to.
+type callers struct{ calls sync.Map }
+
+// call is a request from one member to another, whose IDs are in etcd's text form.
+type call struct{ from, to string }
+
+func (c *callers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if to := r.Header.Get("X-Raft-To"); to != "" {
+		c.calls.Store(call{from: r.Header.Get("X-Server-From"), to: to}, true)
+	}
+	http.NotFound(w, r)
+}
+
+// areMajority reports whether a majority of the voters has reached this process when it dialed a
+// given member. That member then cannot be running at the same URL.
+func (c *callers) areMajority(members []Info, dialed Info) bool {
+	voters, reached := 0, 0
+	for _, m := range members {
+		if !m.Votes() {
+			continue
+		}
+		voters++
+		if _, ok := c.calls.Load(call{from: types.ID(m.id).String(), to: types.ID(dialed.id).String()}); ok {
+			reached++
+		}
+	}
+	return reached > voters/2
 }
 
 func serveEmptyMember(cfg *config.Config, settings *embed.Config, identity *identity) (*emptyMemberServer, error) {
@@ -61,7 +93,9 @@ func serveEmptyMember(cfg *config.Config, settings *embed.Config, identity *iden
 		}
 		listener = tls.NewListener(listener, security)
 	}
+	callers := new(callers)
 	mux := http.NewServeMux()
+	mux.Handle("/", callers)
 	mux.HandleFunc(emptyMemberPath, func(w http.ResponseWriter, _ *http.Request) {
 		info := emptyMemberInfo{
 			Node:     cfg.Node,
@@ -72,8 +106,9 @@ func serveEmptyMember(cfg *config.Config, settings *embed.Config, identity *iden
 		_ = json.NewEncoder(w).Encode(info) // fails only if the client has disconnected
 	})
 	v := &emptyMemberServer{
-		server: &http.Server{Handler: mux, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout},
-		served: make(chan struct{}),
+		server:  &http.Server{Handler: mux, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout},
+		served:  make(chan struct{}),
+		callers: callers,
 	}
 	go func() {
 		_ = v.server.Serve(listener) // returns when close is called
