@@ -1,6 +1,7 @@
 package pgctl_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -295,4 +296,21 @@ func TestRestoreWithoutTheTwoPhaseSetting(t *testing.T) {
 	f.promote(n, disk.Timeline+1)
 	n.sql("COMMIT PREPARED 'p'")
 	require.Equal(t, "1", n.sql("SELECT count(*) FROM t WHERE i = 4"))
+}
+
+// TestRestoreIgnoresCleanupCommands uses a backup of a server that once was a standby. Neither the restore
+// nor a later standby may run its commands, which would delete WAL from the archive.
+func TestRestoreIgnoresCleanupCommands(t *testing.T) {
+	t.Parallel()
+	f := newRestoreFixture(t)
+	f.retire()
+	ran := filepath.Join(string(f.archive), "ran")
+	leftovers := fmt.Sprintf("archive_cleanup_command = 'touch %[1]s'\nrecovery_end_command = 'touch %[1]s'\n", ran)
+	file := filepath.Join(f.backup.Command[2], "postgresql.conf")
+	text, err := os.ReadFile(file)
+	require.NoError(t, err)
+	require.NoError(t, os.WriteFile(file, append([]byte(leftovers), text...), 0o600))
+	n := f.restore(f.backup)
+	require.NoFileExists(t, ran)
+	require.Empty(t, n.sql("SHOW archive_cleanup_command"))
 }

@@ -68,6 +68,9 @@ func (r *Restore) options() []string {
 		// The cluster may still take the ID of the new timeline, so nothing may be archived yet. Without
 		// a command, PostgreSQL keeps the WAL for the primary that runs on this data later.
 		"--archive_mode=on", "--archive_command=",
+		// A backup of a former standby can have commands that delete WAL from the archive. Older backups
+		// and the cluster still need that WAL.
+		"--archive_cleanup_command=", "--recovery_end_command=",
 	}
 	if r.Version >= 150000 {
 		options = append(options, "--archive_library=")
@@ -75,8 +78,8 @@ func (r *Restore) options() []string {
 	if r.Backup.Review == nil {
 		return options
 	}
-	options = append(options, // The host's own server is running, and still needs the archived WAL.
-		"--archive_cleanup_command=", "--recovery_end_command=", `--unix_socket_directories="`+r.SocketDir+`"`,
+	options = append(options, // The host's own server is running.
+		`--unix_socket_directories="`+r.SocketDir+`"`,
 		"--shared_buffers=128MB", "--huge_pages=off", "--autovacuum=off", "--external_pid_file=", "--logging_collector=off", "--log_destination=stderr",
 	)
 	if r.Version < 150000 { // Debian sets an absolute path.
