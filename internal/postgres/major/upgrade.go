@@ -82,10 +82,12 @@ const serverQuery = `SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_en
  FROM pg_database d, to_jsonb(d) j WHERE datname = 'template0'`
 
 // limitsQuery returns the settings that the new server needs in order to load the schema, the
-// logical slots and the subscriptions.
+// logical slots and the subscriptions. Older minor versions lack output_plugin_libraries, so its
+// default is left out.
 const limitsQuery = `SELECT name, setting FROM pg_settings
  WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction',
- 'wal_level', 'max_replication_slots', 'max_active_replication_origins')`
+ 'wal_level', 'max_replication_slots', 'max_active_replication_origins')
+ OR name = 'output_plugin_libraries' AND setting <> boot_val`
 
 // New queries the running server, which must be a primary, and creates a temporary directory for
 // pg_upgrade. Close deletes that directory.
