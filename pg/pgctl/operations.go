@@ -85,6 +85,9 @@ func (c *Controller) StartStandby(ctx context.Context, up pg.Upstream) error {
 			c.archiver.NoteFormerPrimary()
 		}
 		if err := c.launcher.startStandby(ctx, up); err != nil {
+			if up.IsZero() {
+				return fmt.Errorf("could not start PostgreSQL as a standby: %w", err)
+			}
 			return fmt.Errorf("could not start PostgreSQL as a standby of %s: %w", up.Address(), err)
 		}
 		return nil
