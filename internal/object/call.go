@@ -106,6 +106,8 @@ func (s *Store) abandon(c *call) error {
 		// Let the request run a little longer. Its response refreshes the cache and speeds up the
 		// next call; without this, no call would ever complete against a slow store.
 		s.cfg.Clock.AfterFunc(abandonGrace, w.cancelBatch)
+		// A second timer would do nothing, but would make a simulation depend on which caller leaves first.
+		w.cancelBatch = nil
 	}
 	switch {
 	case c.sent:
