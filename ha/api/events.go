@@ -7,7 +7,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/pghad/pghad/internal/httpcommand"
@@ -20,11 +19,10 @@ const (
 	streamKeepAlive = 15 * time.Second
 )
 
-// events serves GET /events. A client that accepts only JSON gets the events so far, and any other
-// client gets a stream.
+// events serves GET /events. With stream=false, it returns the events so far as a JSON array.
 func (h *Handler) events(w http.ResponseWriter, r *http.Request) {
 	position := cmp.Or(r.Header.Get("Last-Event-ID"), r.URL.Query().Get("after"))
-	if !acceptsJSON(r) || strings.Contains(r.Header.Get("Accept"), "text/event-stream") {
+	if r.URL.Query().Get("stream") != "false" {
 		h.streamEvents(w, r, position)
 		return
 	}

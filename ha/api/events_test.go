@@ -175,8 +175,7 @@ func TestPolledEvents(t *testing.T) {
 	handler := newHandler(t, api.HandlerConfig{Promiser: member(alwaysPromise), Feed: feed})
 	position := "begin"
 	poll := func() (texts []string) {
-		r := httptest.NewRequestWithContext(local("127.0.0.1"), http.MethodGet, "/events?after="+position, nil)
-		r.Header.Set("Accept", "application/json")
+		r := httptest.NewRequestWithContext(local("127.0.0.1"), http.MethodGet, "/events?stream=false&after="+position, nil)
 		var events []api.Event
 		require.NoError(t, json.Unmarshal(do(handler, r).Body.Bytes(), &events))
 		require.NotNil(t, events)

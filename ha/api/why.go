@@ -16,15 +16,10 @@ func (h *Handler) why(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case explanation == nil:
 		fail(w, http.StatusServiceUnavailable, "the cluster records have not been read yet")
-	case acceptsJSON(r):
+	case strings.Contains(r.Header.Get("Accept"), "application/json"):
 		reply(w, http.StatusOK, explanation)
 	default:
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		_, _ = w.Write([]byte(text)) // an error means that the client disconnected
 	}
-}
-
-// acceptsJSON reports whether the Accept header lists JSON explicitly.
-func acceptsJSON(r *http.Request) bool {
-	return strings.Contains(r.Header.Get("Accept"), "application/json")
 }

@@ -313,4 +313,5 @@ func TestRestoreIgnoresCleanupCommands(t *testing.T) {
 	n := f.restore(f.backup)
 	require.NoFileExists(t, ran)
 	require.Empty(t, n.sql("SHOW archive_cleanup_command"))
+	require.Empty(t, n.sql("SHOW recovery_end_command"))
 }

@@ -152,7 +152,7 @@ async function update() {
   if (last && Date.now() - last.at > refreshInterval + readTimeout && !hasFailed) {
     showUnknown("Refreshing …", "plain"); // after the tab was hidden or the device slept
   }
-  const paths = ["patroni", "cluster", "why", `events?after=${lastEvent}`];
+  const paths = ["patroni", "cluster", "why", `events?stream=false&after=${lastEvent}`];
   try {
     const [self, cluster, why, events] = await Promise.all(paths.map((path) => request(path, readTimeout)));
     last = { self, cluster, why, at: Date.now() };

@@ -63,10 +63,10 @@ func (c *callers) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	http.NotFound(w, r)
 }
 
-// areMajority reports whether a majority of the voters has reached this process when it dialed a
-// given member. That member then cannot be running at the same URL.
+// areMajority reports whether a majority of the voters dialed the given member and reached this process
+// instead. That member then cannot be running at the same URL.
 func (c *callers) areMajority(members []Info, dialed Info) bool {
-	voters, reached := 0, 0
+	var voters, reached int
 	for _, m := range members {
 		if !m.Votes() {
 			continue

@@ -165,10 +165,12 @@ func (c *Files) managed(s State, chosen map[string]bool) []Setting {
 		{"primary_conninfo", c.Conninfo(s.Upstream)},
 		{"primary_slot_name", s.Upstream.Slot},
 	}
-	// A primary ignores this command, so it may remain from the server's time as a standby. On a replica,
-	// it would delete archived WAL that the backups need.
-	if !c.userSets("archive_cleanup_command") {
-		lines = append(lines, Setting{"archive_cleanup_command", ""})
+	// A primary ignores these commands, so they may remain from the server's time as a standby. A replica
+	// would run them, and delete archived WAL that the backups need.
+	for _, name := range []string{"archive_cleanup_command", "recovery_end_command"} {
+		if !c.userSets(name) {
+			lines = append(lines, Setting{name, ""})
+		}
 	}
 	if c.Version < 160000 {
 		lines = append(lines, Setting{"promote_trigger_file", ""})
