@@ -12,7 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/pghad/pghad/internal/app/daemon"
-	"github.com/pghad/pghad/internal/app/task"
 )
 
 // Streams holds the standard streams and the environment of one invocation.
@@ -35,37 +34,13 @@ func Run(ctx context.Context, args []string, streams Streams) int {
 	root.SetIn(streams.In)
 	root.SetOut(streams.Out)
 	root.SetErr(streams.Err)
-	command, err := root.ExecuteContextC(ctx)
+	err := root.ExecuteContext(ctx)
 	if err != nil && !app.begun {
 		err = asUsageError(err)
 	}
 	report(streams.Err, err)
-	app.printFailure(command, err)
+	app.printFailure(err)
 	return exitCode(err)
-}
-
-// failure is the document that a command prints with -o json or -o yaml if it fails before
-// producing a result. The JSON format is stable.
-type failure struct {
-	Error string `json:"error"`
-	Exit  int    `json:"exit"` // the exit code
-}
-
-// printFailure prints a failure object, so that a consumer of JSON or YAML always gets a document.
-func (a *app) printFailure(command *cobra.Command, err error) {
-	if _, usage := errors.AsType[*task.UsageError](err); usage || err == nil || a.printed {
-		return
-	}
-	output := command.Flags().Lookup("output")
-	if output == nil {
-		return
-	}
-	format := output.Value.String()
-	if format != "json" && format != "yaml" {
-		return
-	}
-	a.yaml = format == "yaml"
-	_ = a.printJSON(failure{Error: err.Error(), Exit: exitCode(err)}) // the error is also on standard error
 }
 
 // Command returns the command tree, for generating the man pages. Use Run to execute a command.
@@ -79,7 +54,8 @@ type app struct {
 	begun bool // the arguments were parsed and the command has started
 	// printed is true once a result, or part of one, has been written to standard output.
 	printed     bool
-	yaml        bool   // write YAML instead of JSON
+	json        bool   // write the result as a document instead of text
+	yaml        bool   // that document is YAML instead of JSON
 	defaultFile string // the configuration file to read if none is specified
 }
 
@@ -103,6 +79,9 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 		CompletionOptions: cobra.CompletionOptions{HiddenDefaultCmd: true},
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			if err := refuseEmpty(cmd.Flags()); err != nil {
+				return err
+			}
+			if err := a.selectFormat(cmd); err != nil {
 				return err
 			}
 			return a.leaveRoot(cmd)

@@ -3,7 +3,6 @@ package cli
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,7 +21,6 @@ import (
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/stores"
 	"github.com/pghad/pghad/internal/app/task"
-	"github.com/pghad/pghad/internal/input/yamldoc"
 	"github.com/pghad/pghad/internal/operation"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
@@ -110,7 +108,6 @@ type client struct {
 	cfg     *config.Config
 	options config.Options // the sources of cfg
 	store   dcs.Store
-	json    bool // write the result as JSON or YAML
 }
 
 // open loads the configuration and creates a client without connecting yet. The caller must close
@@ -121,13 +118,6 @@ func (a *app) open(ctx context.Context, flags clientFlags) (*client, error) {
 
 // openFor is like open. If useAPI is true, it also loads the REST API credentials.
 func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*client, error) {
-	if flags.output == "pretty" {
-		flags.output = "table"
-	}
-	if !slices.Contains([]string{"table", "json", "yaml"}, flags.output) {
-		return nil, task.Usage(fmt.Errorf("invalid --output %q: expected table, json or yaml", flags.output))
-	}
-	a.yaml = flags.output == "yaml"
 	options := a.clientOptions(flags)
 	options.Client = true
 	options.Asks = useAPI
@@ -142,7 +132,7 @@ func (a *app) openFor(ctx context.Context, flags clientFlags, useAPI bool) (*cli
 	if err != nil {
 		return nil, err
 	}
-	return &client{cfg: cfg, options: options, store: store, json: flags.output != "table"}, nil
+	return &client{cfg: cfg, options: options, store: store}, nil
 }
 
 // openOperator is like open, and also returns an Operator for commands that change the cluster.
@@ -299,19 +289,4 @@ func (c *client) words(ctx context.Context, err error) error {
 		return c.storeError(ctx, err)
 	}
 	return err
-}
-
-// printJSON writes a result to Out as JSON, or as YAML if that was requested.
-func (a *app) printJSON(result any) error {
-	data, err := json.MarshalIndent(result, "", "  ")
-	if err != nil {
-		return fmt.Errorf("could not encode the result: %w", err)
-	}
-	if a.yaml {
-		if data, err = yamldoc.FromJSON(data); err != nil {
-			return fmt.Errorf("could not encode the result: %w", err)
-		}
-		return a.print(string(data))
-	}
-	return a.print(string(data) + "\n")
 }

@@ -87,7 +87,7 @@ type ui struct {
 }
 
 func (u ui) Sayf(format string, args ...any) { u.app.sayf(format, args...) }
-func (u ui) Print(text string) error         { return u.app.print(text) }
+func (u ui) Print(text string) error         { return u.app.printEarly(text) }
 
 func (u ui) Confirm(ctx context.Context, question string, notes ...string) error {
 	if u.yes {

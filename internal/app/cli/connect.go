@@ -81,7 +81,7 @@ func (a *app) runDSN(ctx context.Context, flags connectFlags, format connect.For
 	if err != nil {
 		return err
 	}
-	if c.json {
+	if a.json {
 		if !format.Generic() {
 			return task.Usage(errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output"))
 		}

@@ -118,5 +118,5 @@ func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
 	flags.Env = a.Env
 	result, err := clusterconfig.Edit(ctx, a.session(c, flags.yes), o, flags.EditOptions)
 	// The text is also printed after an error, because the change was written.
-	return errors.Join(a.printResult(c, result, nil), err)
+	return errors.Join(a.printResult(result, nil), err)
 }

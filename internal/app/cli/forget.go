@@ -49,7 +49,7 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 			return err
 		}
 		result, err := storeadmin.ForgetEmbedded(ctx, a.session(c, yes), cfg)
-		return a.printResult(c, result, err)
+		return a.printResult(result, err)
 	}
 	if err != nil {
 		return err
@@ -58,5 +58,5 @@ func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error 
 		return c.missingError()
 	}
 	result, err := storeadmin.Forget(ctx, a.session(c, yes), o, now)
-	return a.printResult(c, result, err)
+	return a.printResult(result, err)
 }

@@ -124,7 +124,7 @@ func (a *app) readOnce(ctx context.Context, c *client, r reader, flags clientFla
 	}
 	reading := inspect(ctx, c.cfg, c.store, records)
 	result, write := r.show(c.cfg.Namespace, c.cfg.Cluster, reading)
-	if c.json {
+	if a.json {
 		err = a.printJSON(result)
 	} else {
 		err = write(a.Out)

@@ -56,5 +56,5 @@ func (a *app) runRebuild(ctx context.Context, flags rebuildFlags) error {
 		return err
 	}
 	result, err := storeadmin.Rebuild(ctx, a.session(c, flags.yes), o, flags.without)
-	return a.printResult(c, result, err)
+	return a.printResult(result, err)
 }

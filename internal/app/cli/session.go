@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"errors"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
@@ -17,7 +16,7 @@ func (a *app) inspector(file string) task.Inspector { return a.inspectorWith(fil
 // inspectorWith is like inspector, but uses the given function to read the records.
 func (a *app) inspectorWith(file string, read func(*client, context.Context) (stored.Cluster, error)) task.Inspector {
 	return func(ctx context.Context, inspect func(*config.Config, dcs.Store, stored.Cluster) error) error {
-		c, err := a.open(ctx, clientFlags{file: file, output: "table"})
+		c, err := a.open(ctx, clientFlags{file: file})
 		if err != nil {
 			return err
 		}
@@ -43,27 +42,6 @@ func (a *app) session(c *client, yes bool) *task.Session {
 	}
 }
 
-// result is a pointer to the outcome of a procedure. Its fields are the JSON output, and Text
-// describes a success. A procedure that fails before it has an outcome returns nil.
-type result interface {
-	comparable
-	Text() string
-}
-
-// printResult prints what a procedure has returned, and passes on its error.
-func (a *app) printResult[R result](c *client, outcome R, err error) error {
-	var none R
-	switch {
-	case outcome == none:
-		return err
-	case c.json:
-		return errors.Join(err, a.printJSON(outcome))
-	case err != nil:
-		return err
-	}
-	return a.print(outcome.Text())
-}
-
 // operate opens the store, runs a procedure that needs an Operator, and prints the result.
 func (a *app) operate[R result](ctx context.Context, flags clientFlags, procedure func(*client, *admin.Operator) (R, error)) error {
 	c, o, err := a.openOperator(ctx, flags)
@@ -72,5 +50,5 @@ func (a *app) operate[R result](ctx context.Context, flags clientFlags, procedur
 	}
 	defer c.close()
 	outcome, err := procedure(c, o)
-	return a.printResult(c, outcome, err)
+	return a.printResult(outcome, err)
 }

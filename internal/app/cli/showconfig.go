@@ -52,7 +52,7 @@ node has applied.`,
 				return task.Usage(errors.New("--record cannot be combined with --local or --explain"))
 			case flags.record:
 				return a.showRecord(cmd.Context(), flags)
-			case flags.output != "table":
+			case a.json:
 				return task.Usage(errors.New("--output requires --record"))
 			}
 			return a.showNodeConfig(cmd.Context(), flags)
@@ -181,7 +181,7 @@ func (a *app) showRecord(ctx context.Context, flags showConfigFlags) error {
 		a.sayf(redactedNote)
 		decoded = safe
 	}
-	if !c.json {
+	if !a.json {
 		return a.print(recordHeader(view) + clusterconfig.NodeLines(view.Nodes) + decoded.YAML())
 	}
 	got := view.Record.Value

@@ -71,14 +71,14 @@ func (a *app) storeMembers() *cobra.Command {
 			if err != nil {
 				return fmt.Errorf("%w; %s", err, embedded.Diagnose(cmd.Context(), cfg))
 			}
-			if flags.output == "json" {
+			if a.json {
 				return a.printJSON(all)
 			}
 			return a.print(memberTable(all))
 		}),
 	}
 	cmd.Flags().StringVarP(&flags.file, "config", "c", "", "configuration `FILE` of any node")
-	cmd.Flags().StringVarP(&flags.output, "output", "o", "table", "output `FORMAT`: table or json")
+	addOutputFlag(cmd)
 	return cmd
 }
 
