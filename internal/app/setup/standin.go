@@ -59,8 +59,12 @@ func (p Place) dropIn(unit, name string) string {
 	return filepath.Join(cmp.Or(p.unitDir, UnitDir), unit+".d", name)
 }
 
-// wantsFile is the drop-in with which the agent's unit starts a stand-in.
-func (p Place) wantsFile(unit string) string { return p.dropIn(agentUnit, "00-wants-"+unit+".conf") }
+// wantsFiles returns the drop-ins with which other units start a stand-in. The agent's unit starts it at
+// boot. Debian's package stops it for a minor upgrade, and afterward starts only postgresql.service.
+func (p Place) wantsFiles(unit string) []string {
+	name := "00-wants-" + unit + ".conf"
+	return []string{p.dropIn(agentUnit, name), p.dropIn("postgresql.service", name)}
+}
 
 // InstallStandIns turns services into stand-ins. A server that is running is not affected.
 func (p Place) InstallStandIns(ctx context.Context, dataDir string, services []Service) error {
@@ -75,8 +79,10 @@ func (p Place) InstallStandIns(ctx context.Context, dataDir string, services []S
 		}
 		// Debian starts only units with this mode at boot, and they in turn start pg_receivewal and others.
 		if s.Mode == "auto" {
-			if err := p.WriteSystemFile(p.wantsFile(s.Unit), "[Unit]\nWants="+s.Unit+"\n"); err != nil {
-				return err
+			for _, file := range p.wantsFiles(s.Unit) {
+				if err := p.WriteSystemFile(file, "[Unit]\nWants="+s.Unit+"\n"); err != nil {
+					return err
+				}
 			}
 		}
 		// Debian's tools can also start a server without systemd.
@@ -99,8 +105,8 @@ func (p Place) StandIns() (units []string) {
 // RemoveStandIn undoes InstallStandIns, from the next time that systemd reloads its files.
 func (p Place) RemoveStandIn(s Service) error {
 	errMode := p.SetStartMode(s, s.Mode)
-	errFiles := removeSystemFiles(p.wantsFile(s.Unit), p.dropIn(s.Unit, standInFile), p.dropIn(s.Unit, conditionFile))
-	return errors.Join(errMode, errFiles)
+	files := append(p.wantsFiles(s.Unit), p.dropIn(s.Unit, standInFile), p.dropIn(s.Unit, conditionFile))
+	return errors.Join(errMode, removeSystemFiles(files...))
 }
 
 // removeSystemFiles removes those of root's files that exist.

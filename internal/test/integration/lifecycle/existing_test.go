@@ -141,6 +141,8 @@ func TestExistingServer(t *testing.T) {
 	t.Logf("the client waited %.1f s for a restart, and %.1f s for the conversion", restart.Seconds(), conversion.Seconds())
 	o.equal("1", o.must(db1, "grep", "-c", "ready to accept", debianLog))
 	o.nodes = []*node{db1, db2, db3}
+	// Debian's package does this for a minor upgrade. Only an active unit can be reloaded.
+	o.must(db1, "sh", "-ec", `systemctl stop "$0"; systemctl start postgresql; systemctl reload "$0"`, defaultUnit)
 	oldClients()
 	o.typeLine(db1, "! sudo pg_ctlcluster 15 main restart --skip-systemctl-redirect && "+o.convertCommand())
 	o.contains(o.typeLine(db2, `PGPASSWORD=shop psql "$(sudo pghad dsn --driver libpq) user=orders" -Atc 'SELECT 6 * 7'`), "42")
