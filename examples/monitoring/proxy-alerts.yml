@@ -3,8 +3,7 @@ groups:
   - name: pghad-proxy
     rules:
       - alert: PghadProxyBlocked
-        # Connections are also refused if the primary is up but the proxy cannot reach its port. Clients that give up
-        # first are not counted as refused, so the last clause looks for waiting clients while none is served.
+        # The last two clauses cover a primary that accepts connections, but does not answer them.
         expr: >
           pghad_proxy_primary_open == 0
           or increase(pghad_proxy_rejected_total[1m]) > 0

@@ -205,3 +205,13 @@ func TestLogExplainsRefusalsAtABoundedRate(t *testing.T) {
 	f.awaitLog("WARN.*refused.*" + f.a.Addr().String())
 	require.LessOrEqual(t, strings.Count(f.log.String(), "refused"), 1+int(time.Since(began)/(10*time.Second)))
 }
+
+func TestPrimaryIsOpenOnlyIfItsPortIsReachable(t *testing.T) {
+	t.Parallel()
+	f := start(t, time.Hour)
+	f.awaitMetric("primary_open 0")
+	f.report(f.a, watch.Open, nil)
+	f.awaitMetric("primary_open 1")
+	require.NoError(t, f.a.Close())
+	f.awaitMetric("primary_open 0")
+}
