@@ -15,9 +15,10 @@ import (
 // the replicas receive the declaration with the WAL.
 //
 // The libraries' extensions would appear in the user's dumps, which only a superuser could then
-// restore. The functions are therefore declared directly, in the schema pg_toast: pg_dump and
-// pg_upgrade ignore it, and only a superuser can create or replace anything there. The signatures
-// remain valid, because a library must support the declarations of its extension's older versions.
+// restore. The functions are therefore declared directly, in the schema pg_toast: pg_dump ignores
+// it, and only a superuser can create or replace anything there. pg_upgrade does not carry them over,
+// but requires their libraries in the new version. The signatures remain valid, because a library must
+// support the declarations of its extension's older versions.
 type function struct {
 	name       string
 	definition string

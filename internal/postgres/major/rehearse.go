@@ -28,7 +28,7 @@ type Rehearsal struct {
 	DataSize int64
 	// ExtensionUpdates is the expected result of Upgrade.ExtensionUpdates.
 	ExtensionUpdates string
-	// Warnings is the expected result of Upgrade.Warnings, with one warning per line.
+	// Warnings has one warning per line: the expected result of Upgrade.Warnings, and those about settings.
 	Warnings string
 }
 
@@ -89,7 +89,6 @@ func (u *Upgrade) rehearseIn(ctx context.Context, r *rehearsal, version int, par
 		return result, err
 	}
 	result.Upgrade = time.Since(started)
-	result.Warnings = strings.Join(r.warnings, "\n")
 	if result.ExtensionUpdates, err = r.ExtensionUpdates(); err != nil {
 		return result, err
 	}
@@ -100,13 +99,17 @@ func (u *Upgrade) rehearseIn(ctx context.Context, r *rehearsal, version int, par
 	}
 	started = time.Now()
 	errStart := r.start(ctx, r.cfg.NewBin, r.cfg.NewDir)
+	if errStart == nil {
+		err = r.checkLocks(ctx, version)
+	}
 	errStop := stopTools(ctx, r.cfg.NewDir) // A failed start can also leave processes running.
 	if err := errors.Join(errStart, errStop); err != nil {
 		return result, fmt.Errorf("could not start PostgreSQL %d on the upgraded copy: %w; check the configured parameters, and %s and %s in %s",
 			version/10000, err, conf.MainFile, conf.AutoFile, u.cfg.DataDir)
 	}
 	result.Restart = time.Since(started)
-	return result, nil
+	result.Warnings = strings.Join(r.warnings, "\n")
+	return result, err
 }
 
 func rehearsalDir(newDir string) string { return newDir + ".rehearsal" }

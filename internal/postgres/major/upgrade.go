@@ -29,6 +29,9 @@ type Config struct {
 	Port            int
 	User            string
 	Superuser       string
+	// Parameters is the pgctl.Config.Parameters of the upgraded server. It may name libraries and
+	// extensions that the running server's settings do not.
+	Parameters map[string]string
 	// Copy copies the data files instead of linking them.
 	Copy bool
 	// Timeline is the timeline of the upgraded data, which continues the old server's history. It must be
@@ -56,7 +59,7 @@ type Upgrade struct {
 	of          Server
 	version     int
 	geometry    wal.Geometry
-	limits      []conf.Setting          // settings that the new server needs during pg_upgrade
+	settings    map[string]string       // see readSettings
 	slots       []slot                  // as of StopWrites
 	subscribers []string                // the databases whose subscriptions pg_upgrade does not carry over
 	files       map[fileID]relationFile // as of the start of Run
@@ -80,14 +83,6 @@ const serverQuery = `SELECT (SELECT rolname FROM pg_roles WHERE oid = 10), pg_en
  current_setting('shared_preload_libraries'), current_setting('max_locks_per_transaction'), pg_is_in_recovery(),
  current_setting('server_version_num'), current_setting('wal_block_size')
  FROM pg_database d, to_jsonb(d) j WHERE datname = 'template0'`
-
-// limitsQuery returns the settings that the new server needs in order to load the schema, the
-// logical slots and the subscriptions. Older minor versions lack output_plugin_libraries, so its
-// default is left out.
-const limitsQuery = `SELECT name, setting FROM pg_settings
- WHERE name IN ('shared_preload_libraries', 'max_locks_per_transaction',
- 'wal_level', 'max_replication_slots', 'max_active_replication_origins')
- OR name = 'output_plugin_libraries' AND setting <> boot_val`
 
 // New queries the running server, which must be a primary, and creates a temporary directory for
 // pg_upgrade. Close deletes that directory.
@@ -188,12 +183,8 @@ func (u *Upgrade) inspect(ctx context.Context, needsPrimary bool) error {
 		return err
 	}
 	u.geometry.Segment = uint64(u.of.Segment) //nolint:gosec // a size
-	rows, err := s.Rows(ctx, limitsQuery)
-	if err != nil {
+	if err := u.readSettings(ctx, s); err != nil {
 		return err
-	}
-	for _, row := range rows {
-		u.limits = append(u.limits, conf.Setting{Name: row[0], Value: row[1]})
 	}
 	return u.findSubscribers(ctx, s)
 }
@@ -268,24 +259,6 @@ func (u *Upgrade) initialize(ctx context.Context, version int, options ...string
 
 // hasGroupAccess reports whether PostgreSQL makes the files in a data directory readable by its group.
 func hasGroupAccess(dataDir fs.FileInfo) bool { return dataDir.Mode()&0o050 == 0o050 }
-
-// writeSettings writes the configuration that the new server uses during pg_upgrade. It uses a file
-// because command-line options would pass through two shells, which expand a value such as $libdir.
-func (u *Upgrade) writeSettings(version int) error {
-	const originsVersion = 180000 // before it, max_replication_slots also limits replication origins
-	var text strings.Builder
-	text.WriteString(conf.Setting{Name: "include", Value: filepath.Join(u.cfg.NewDir, conf.MainFile)}.String())
-	if version >= 150000 { // see linkInPlaceTablespaces
-		text.WriteString(conf.Setting{Name: "allow_in_place_tablespaces", Value: "on"}.String())
-	}
-	for _, setting := range slices.Concat(u.limits, quietSettings(version)) {
-		text.WriteString(setting.String())
-		if setting.Name == "max_replication_slots" && u.version < originsVersion && version >= originsVersion {
-			text.WriteString(conf.Setting{Name: "max_active_replication_origins", Value: setting.Value}.String())
-		}
-	}
-	return u.user.WriteFile(u.scratchPath("new.conf"), []byte(text.String()))
-}
 
 // Run upgrades the data. The old server must be stopped. Unlike pg_upgrade alone, Run also carries over
 // the subscriptions of PostgreSQL 16 and earlier.
