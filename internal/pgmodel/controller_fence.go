@@ -58,7 +58,7 @@ func (k *Controller) awaitFence(ctx context.Context, what string) (fenceState, e
 		err := k.await(ctx, what, func() bool {
 			last, unprovable = k.s.sampleFence(), k.needsRestartFor(pg.Upstream{})
 			again := last.asleep && (!first.asleep || first.process != last.process || first.replayed != last.replayed)
-			lowLimit = k.s.lowLimit && (k.s.running() || k.c.cfg.Version < minVersionLimitPause)
+			lowLimit = k.s.lowLimit && (k.s.running() || !k.s.limitPaused)
 			isStandby := k.s.running() && k.s.proc.phase != phasePrimary
 			needsRestart := unprovable || lowLimit
 			progressed := last.fenced(first) || again

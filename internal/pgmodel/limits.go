@@ -73,14 +73,15 @@ func (u *startup) replayLimit(p *process, r *Record) bool {
 	}
 	p.s.lowLimit = true
 	u.paused = isHotStandby && p.s.c.cfg.Version >= minVersionLimitPause
+	p.s.limitPaused = u.paused
 	return false
 }
 
 // exitForLimit ends a server whose replay is not, or no longer, paused at a KindLimit record.
 func (p *process) exitForLimit() {
 	how := p.s.exitState()
-	if p.s.c.cfg.Version < minVersionLimitPause {
-		how = pg.ProcessStopped // the controller knows that this version cannot pause
+	if !p.s.limitPaused {
+		how = pg.ProcessStopped // the controller knows the cause of this exit
 	}
 	p.end(how)
 }

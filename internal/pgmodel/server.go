@@ -33,6 +33,8 @@ type server struct {
 
 	limit    int  // the configured limit; see Cluster.SetLimit
 	lowLimit bool // the current or last run has reached WAL that requires a higher limit
+	// limitPaused is valid while lowLimit is true. It means that replay has paused at that WAL.
+	limitPaused bool
 
 	boots  int    // number of host reboots
 	needed pg.LSN // the last position that was given to KeepWAL

@@ -3,6 +3,7 @@ package pgctl
 import (
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
+	"github.com/pghad/pghad/internal/postgres/diagnose"
 )
 
 // This file recognizes a standby whose limits are lower than the primary's; see pg.Status.LowLimits.
@@ -38,7 +39,11 @@ func (p *server) lowLimits(server *postmaster) []string {
 }
 
 // exitedForLimits reports whether low limits explain the exit of a server, which then does not count
-// as a crash. A later version would have paused, so its exit has another cause.
+// as a crash. Since minVersionLimitPause, a standby that accepts queries pauses instead, and may then
+// crash for any reason. Only its log shows that it has exited before it accepted queries.
 func (p *server) exitedForLimits(server *postmaster) bool {
-	return p.cfg.version < minVersionLimitPause && len(p.lowLimits(server)) > 0
+	if len(p.lowLimits(server)) == 0 {
+		return false
+	}
+	return p.cfg.version < minVersionLimitPause || diagnose.AbortedForLimits(p.messages(server))
 }

@@ -1,6 +1,7 @@
 package pgctl_test
 
 import (
+	"log/slog"
 	"maps"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/testlog"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -152,7 +154,10 @@ func TestFenceRaisesLimits(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			a := newPrimary(t, "a")
-			b := newStandby(t, "b", a)
+			var errorLog testlog.Buffer
+			b := newStandby(t, "b", a, func(cfg *pgctl.Config) {
+				cfg.Logger = slog.New(slog.NewTextHandler(&errorLog, &slog.HandlerOptions{Level: slog.LevelError}))
+			})
 			// A standby that does not replay never reconnects, so it gets the WAL as files.
 			require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
 			a.sql("CREATE TABLE before AS SELECT 1")
@@ -182,6 +187,7 @@ func TestFenceRaisesLimits(t *testing.T) {
 			_, err := b.Promote(b.ctx(), warrant{}, 2, pg.Position{})
 			require.NoError(t, err)
 			require.Equal(t, "1", b.sql("TABLE second"))
+			require.Empty(t, errorLog.String(), "an exit for low limits is not a crash")
 		})
 	}
 }
