@@ -122,6 +122,11 @@ func (r *Reader) retry(ctx context.Context, attempt func(context.Context) error)
 		if ctx.Err() != nil || r.RetryTime == 0 || cannotRun(err) {
 			return err
 		}
+		// A primary may be archiving history files one by one. Each arrival leaves one file less to verify,
+		// so the attempts still end.
+		if errors.Is(err, errLateHistory) {
+			continue
+		}
 		if deadline.IsZero() {
 			deadline = r.Clock.Now().Add(r.RetryTime)
 			if r.OnRetry != nil {
@@ -136,6 +141,8 @@ func (r *Reader) retry(ctx context.Context, attempt func(context.Context) error)
 		}
 	}
 }
+
+var errLateHistory = errors.New("the archive has returned a history file only at the second request")
 
 // cannotRun reports whether the shell could not start the command, which waiting does not cure.
 func cannotRun(err error) bool {
@@ -178,7 +185,10 @@ func (r *Reader) verify(ctx context.Context, names []string, ask request) (remai
 	}
 	for _, name := range remaining {
 		switch failure := again[name]; {
-		case failure == nil: // An archive that fails at random may have failed twice for another file.
+		// An archive that fails at random may have failed twice for another file, so the evidence is void.
+		case failure == nil && isHistory(name):
+			return slices.Sorted(maps.Keys(again)), fmt.Errorf("%w: %s", errLateHistory, name)
+		case failure == nil:
 			return remaining, fmt.Errorf("the restore command is unreliable: it returned %s only after it had failed with: %w", name, declined[name].cause)
 		case failure.status != missingStatus: // The file exists, but is damaged or inaccessible.
 			return remaining, fmt.Errorf("could not restore %s: %w; for a missing file, the command exits with status %d", name, failure.cause, missingStatus)

@@ -186,3 +186,18 @@ func TestPrefetcherSurvives(t *testing.T) {
 	f.write("go", "")
 	require.Eventually(t, func() bool { return f.read("survived") != "" }, time.Minute, 10*time.Millisecond)
 }
+
+// TestHistoryFilesArriveDuringASearch imitates a primary that archives a file during each attempt, for
+// longer than the reader retries a failure.
+func TestHistoryFilesArriveDuringASearch(t *testing.T) {
+	t.Parallel()
+	f := newFixture(t, first)
+	names := []string{"00000002.history", "00000003.history", "00000004.history", "00000005.history", "00000006.history"}
+	r := f.reader(`[ %f != 7FFFFFFF.history ] || for t in 6 5 4 3; do
+		file=archive/0000000$t.history; [ -e $file ] || { echo history >$file; break; }
+	done`)
+	r.RetryTime = time.Nanosecond
+	missing, err := r.Missing(t.Context(), names)
+	require.NoError(t, err)
+	require.Equal(t, names[:1], missing)
+}
