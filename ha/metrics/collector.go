@@ -41,6 +41,7 @@ func NewCollector(cluster, name string) *Collector { return newCollector(cluster
 func newCollector(cluster, name string, clk clock.Clock) *Collector {
 	labels := prometheus.Labels{"scope": cluster, "name": name}
 	c := &Collector{clock: clk, counts: newCounts(clk, labels)}
+	c.counts.status = c.nodeStatus
 	for _, list := range [][]gauge{patroniGauges(), stateGauges()} {
 		for _, g := range list {
 			g.desc = prometheus.NewDesc(g.name, g.help, g.labels, labels)

@@ -3,6 +3,7 @@ package metrics
 import (
 	"bytes"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"slices"
@@ -68,7 +69,10 @@ pghad_quorum_acks_missing gauge
 pghad_quorum_acks_required gauge
 pghad_quorum_nodes gauge
 pghad_replay_behind gauge
+pghad_replay_delayed gauge
 pghad_slot_retained_wal_bytes gauge slot
+pghad_source_lag_bytes gauge
+pghad_source_streaming gauge
 pghad_store_errors_total counter operation
 pghad_store_request_duration_seconds histogram operation
 pghad_switchover_failures_total counter
@@ -212,6 +216,52 @@ func TestWraparoundAndReplay(t *testing.T) {
 	require.InDelta(t, 1, values(gather(t, now, status))["pghad_replay_behind"], 0)
 }
 
+func TestStandbyLeader(t *testing.T) {
+	t.Parallel()
+	const absent = -1
+	for name, c := range map[string]struct {
+		leader, reporter string
+		source           record.Source
+		streaming, lag   float64
+	}{
+		"streaming":                {"a", "a", record.Source{Address: "db1:5432", Streams: true, Lag: 7}, 1, 7},
+		"unreachable source":       {"a", "a", record.Source{Trouble: "no answer"}, 0, absent},
+		"a former leader's report": {"a", "b", record.Source{Address: "db1:5432", Streams: true}, 0, absent},
+		"another leader":           {"b", "b", record.Source{Address: "db1:5432", Streams: true}, absent, absent},
+	} {
+		records := &stored.Cluster{StandbyLeader: stored.Lock{Holder: c.leader}}
+		records.Status.Value = stored.Status{Leader: c.reporter, Source: &c.source}
+		got := map[string]float64{"pghad_source_streaming": absent, "pghad_source_lag_bytes": absent}
+		maps.Copy(got, values(gather(t, now, ha.NodeStatus{Name: "a", Records: records})))
+		require.InDelta(t, c.streaming, got["pghad_source_streaming"], 0, name)
+		require.InDelta(t, c.lag, got["pghad_source_lag_bytes"], 0, name)
+	}
+}
+
+func TestPromotionOfAClusterIsNoFailover(t *testing.T) {
+	t.Parallel()
+	status := primary()
+	history := &status.Records.History.Value
+	*history = stored.History{{ID: 1, At: "2026-01-01T00:00:00Z", Cause: stored.CausePromoted}}
+	c := newCollector("orders", "a", clock.NewMock())
+	c.status = func() ha.NodeStatus { return status }
+	registry := prometheus.NewPedanticRegistry()
+	require.NoError(t, registry.Register(c))
+	for term, cause := range []string{"promoted", "failover"} {
+		id := uint64(term) + 2
+		events := c.counts.events(ha.Events{})
+		events.Election(ha.ElectionInfo{ID: id, Step: "taken", Report: &record.Report{}})
+		events.Gate(ha.GateInfo{Term: id})
+		*history = append(*history, stored.Term{ID: id, At: now.Format(time.RFC3339), Cause: stored.CauseFailover, Parent: 1, SwitchAt: 1})
+
+		families, err := registry.Gather()
+		require.NoError(t, err)
+		got := values(families)
+		require.InDelta(t, 1, got["pghad_outage_duration_seconds,cause="+cause], 0)
+		require.InDelta(t, now.Unix(), got["pghad_last_change_timestamp_seconds,cause="+cause], 0)
+	}
+}
+
 func TestWitness(t *testing.T) {
 	t.Parallel()
 	status := ha.NodeStatus{Witness: true, Settings: ha.Settings{Zone: "north"}, Server: pg.Status{
@@ -237,7 +287,10 @@ func TestScrapeBeforeFirstStatus(t *testing.T) {
 // documents each of them, and that the pghad_* metrics follow Prometheus's conventions.
 func TestReleasedMetrics(t *testing.T) {
 	t.Parallel()
-	families := gather(t, now, primary())
+	status := primary()
+	status.Records.StandbyLeader.Holder = "a" // No real node has the metrics of both kinds of leaders.
+	status.Records.Status.Value.Source = &record.Source{Address: "db1:5432"}
+	families := gather(t, now, status)
 	var list strings.Builder
 	var ours bytes.Buffer
 	for _, family := range families {

@@ -19,7 +19,8 @@ const causeRestart = "restart"
 
 // counts holds the counters and histograms of a node.
 type counts struct {
-	clock clock.Clock
+	clock  clock.Clock
+	status func() ha.NodeStatus
 
 	elections          prometheus.Counter
 	electionSeconds    prometheus.Histogram
@@ -47,6 +48,7 @@ func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 	}
 	c := &counts{
 		clock:     clk,
+		status:    func() ha.NodeStatus { return ha.NodeStatus{} },
 		elections: counter("pghad_elections_total", "Number of elections started by this node."),
 		electionSeconds: prometheus.NewHistogram(histogram("pghad_election_duration_seconds",
 			"Time from when this node joined an election until it won.", 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60)),
@@ -68,6 +70,7 @@ func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 	causes := []string{
 		string(stored.CauseFailover),
 		string(stored.CauseOperator),
+		string(stored.CausePromoted),
 		string(stored.CauseSwitchover),
 		causeRestart,
 	}
@@ -133,12 +136,14 @@ func (c *counts) onElection(info ha.ElectionInfo) {
 	case "taken":
 		c.won = info.ID
 		c.cause = string(stored.CauseFailover)
-		switch {
+		switch records := c.status().Records; {
 		case info.Report == nil: // a switchover has no votes
 			c.cause = string(stored.CauseSwitchover)
 			return
 		case info.Report.By != "":
 			c.cause = string(stored.CauseOperator)
+		case records != nil && awaitsFirstPrimary(records.History.Value):
+			c.cause = string(stored.CausePromoted)
 		}
 		if info.ID == c.election {
 			c.electionSeconds.Observe(c.clock.Since(c.began).Seconds())

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
@@ -70,6 +71,18 @@ func stateGauges() []gauge {
 		{
 			name: "pghad_replay_behind", help: "1 if this replica's replay is stuck or far behind the WAL that it has received, and is not deliberately delayed.",
 			read: readReplayBehind,
+		},
+		{
+			name: "pghad_replay_delayed", help: "1 if this replica's replay is waiting as configured, for recovery_min_apply_delay or for a query.",
+			read: func(v view, emit func(float64, ...string)) { emit(number(v.Server.Delayed() || v.Server.Conflicts())) },
+		},
+		{
+			name: "pghad_source_streaming", help: "1 if this standby leader is streaming from the source cluster.",
+			read: readSourceStreaming,
+		},
+		{
+			name: "pghad_source_lag_bytes", help: "Bytes of the source cluster's WAL that this standby leader has not received.",
+			read: readSourceLag,
 		},
 		{
 			name: "pghad_write_lease_remaining_seconds", help: "Time until this node's write lease expires unless it is renewed; 0 on a replica, +Inf if unlimited (as in maintenance mode).",
@@ -139,6 +152,30 @@ func readReplayBehind(v view, emit func(float64, ...string)) {
 		own, _ = v.Records.Member(v.Name)
 	}
 	emit(number(own.ReplayBehind))
+}
+
+// source returns the standby leader's report on the source cluster, which is zero until the node has
+// published one. It returns false on every other node.
+func (v view) source() (_ record.Source, leads bool) {
+	if v.Records == nil || v.Records.StandbyLeader.Holder != v.Name {
+		return record.Source{}, false
+	}
+	if status := v.Records.Status.Value; status.Leader == v.Name && status.Source != nil {
+		return *status.Source, true
+	}
+	return record.Source{}, true
+}
+
+func readSourceStreaming(v view, emit func(float64, ...string)) {
+	if source, leads := v.source(); leads {
+		emit(number(source.Streams))
+	}
+}
+
+func readSourceLag(v view, emit func(float64, ...string)) {
+	if source, _ := v.source(); source.Address != "" { // Otherwise the source's position is unknown.
+		emit(float64(source.Lag))
+	}
 }
 
 func readWitnessWAL(v view, emit func(float64, ...string)) {
@@ -214,12 +251,24 @@ func readHistory(v view, emit func(float64, ...string)) {
 		return
 	}
 	last := map[stored.Cause]time.Time{}
-	for _, term := range v.Records.History.Value {
-		if at, err := time.Parse(time.RFC3339, term.At); err == nil && term.Cause != "" {
-			last[term.Cause] = at
+	history := v.Records.History.Value
+	for i, term := range history {
+		cause := term.Cause
+		if cause == stored.CauseFailover && awaitsFirstPrimary(history[:i]) {
+			cause = stored.CausePromoted
+		}
+		if at, err := time.Parse(time.RFC3339, term.At); err == nil && cause != "" {
+			last[cause] = at
 		}
 	}
 	for cause, at := range last {
 		emit(epoch(at), string(cause))
 	}
+}
+
+// awaitsFirstPrimary reports whether a history ends with the promotion of a standby cluster. The election
+// that follows is recorded as a failover, although no primary has failed.
+func awaitsFirstPrimary(history stored.History) bool {
+	served := history[:len(history)-len(history.Unpromoted())]
+	return len(served) > 0 && served[len(served)-1].Cause == stored.CausePromoted
 }

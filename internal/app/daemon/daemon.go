@@ -285,10 +285,11 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		attached.Peers = peerAPI.Client
 	}
 	running := run.Attach(attached)
+	archived := newArchivedWatch(cfg, node.Status, server.Connect, logger)
 	err = peerAPI.serve(node,
 		hooks.withPooler,
 		changes.withAdmin(node),
-		withMetrics(logger, collector, certificates, healthmetrics.New(cfg.Cluster, cfg.Node, node.Status, cluster.reading)),
+		withMetrics(logger, collector, certificates, archived, healthmetrics.New(cfg.Cluster, cfg.Node, node.Status, cluster.reading)),
 		withExplain(cfg.Namespace, cluster),
 		opts.Extensions.addRoutes,
 		run.AddRoutes,
@@ -323,6 +324,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		warnings.run,
 		cluster.run,
 		revocations.run,
+		archived.run,
 		warmer.Run,
 		func(ctx context.Context) {
 			run.CollectStatistics(ctx, cfg)

@@ -31,7 +31,8 @@
 //   - The test logins to the databases run every 25 s, and every 4 s after a failure, with up to
 //     seven logins. The configuration files are checked with them, in their first session if that
 //     works, and otherwise with two logins. Each of the two can leave four backends on the server.
-//   - A failing archive command is checked every 3 s while a file waits.
+//   - A failing archive command is checked every 3 s while a file waits. The time of the last
+//     archived file is read every 30 s, and shares the count of warming.
 //   - The application's password is checked every 10 minutes, and every 20 s after a failure.
 //   - Warming and the list of long transactions run at most every minute, but sooner after the
 //     first failures and on request. They log in once per database, and can leave four backends.
@@ -73,6 +74,8 @@
 //   - The checks of a failing archive command and of the timelines in the archive run the user's
 //     commands, for at most 5 minutes. The pause between the checks of the timelines grows to 5
 //     minutes, or to 30 s while they find a problem.
+//   - The access to the archive is tested with the restore command at most every hour, and every 15 s
+//     after a failure, for at most 5 minutes.
 //   - The module pghad_hold is tested in a scratch server before each start, for at most 10 s.
 //   - Package preflight repeats the startup checks.
 //
