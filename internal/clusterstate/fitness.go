@@ -24,7 +24,20 @@ func Unfit(now stored.Cluster, node string) string {
 	case info.NoRoom && !info.Witness:
 		return "its disk is full"
 	}
-	return cmp.Or(info.Fitness.ConfigProblem, info.Fitness.DatabaseProblem, info.Fitness.CollationProblem, replicationProblem(now, node))
+	return cmp.Or(info.Fitness.ConfigProblem, info.Fitness.DatabaseProblem, info.Fitness.CollationProblem, replicationProblem(now, node), archiveProblem(now, node))
+}
+
+// archiveProblem returns a reason if a replica could not archive WAL after a promotion, or "". A problem
+// that the primary has too is one of the archive, and does not count against the replica.
+func archiveProblem(now stored.Cluster, node string) string {
+	hasProblem := func(node string) bool {
+		info, _ := now.Member(node)
+		return info.ArchiveProblem != "" || slices.Contains(info.WarningCodes, string(warn.Archive))
+	}
+	if info, _ := now.Member(node); info.Witness || !hasProblem(node) || hasProblem(now.Quorum.Value.Primary.Node) {
+		return ""
+	}
+	return "it has no access to the WAL archive"
 }
 
 // replicationProblem describes the failed connections between replicas that count against a node, or

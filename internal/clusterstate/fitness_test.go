@@ -94,3 +94,26 @@ func TestSwitchoverPrefersFitTarget(t *testing.T) {
 		require.Equal(t, want, target.Node)
 	}
 }
+
+func TestReplicaWithoutAccessToTheArchive(t *testing.T) {
+	t.Parallel()
+	lacksAccess := func(m *stored.Member) {
+		m.Warnings = []string{"why"}
+		m.WarningCodes = []string{"archive"}
+	}
+	for name, c := range map[string]struct {
+		change func(primary, replica *stored.Member)
+		unfit  bool
+	}{
+		"alone":            {func(_, _ *stored.Member) {}, true},
+		"like the primary": {func(a, _ *stored.Member) { lacksAccess(a) }, false},
+		"archiving fails":  {func(a, _ *stored.Member) { a.ArchiveProblem = "why" }, false},
+		"it is a witness":  {func(_, b *stored.Member) { b.Witness = true }, false},
+		"another warning":  {func(_, b *stored.Member) { b.WarningCodes[0] = "certificate" }, false},
+	} {
+		r := checkedCluster("bc")
+		lacksAccess(&r.Members[1].Value)
+		c.change(&r.Members[0].Value, &r.Members[1].Value)
+		require.Equal(t, c.unfit, clusterstate.Unfit(r.Cluster, "b") != "", name)
+	}
+}

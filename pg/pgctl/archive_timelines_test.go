@@ -211,9 +211,9 @@ func TestArchiveTimelinesAreChecked(t *testing.T) {
 	place.awaitObserved(a, a.switchSegment(), "00000003.history")
 	a.await("the gap is reported", func() bool { return a.hasWarning("archive_timelines") })
 	check := func() ([]pg.Timeline, error) {
-		segment, err := pgctl.Inspect(a.cfg).CheckArchive(a.ctx())
+		tested, err := pgctl.Inspect(a.cfg).CheckArchive(a.ctx())
 		require.NoError(t, err)
-		return pgctl.Inspect(a.cfg).RepairArchiveTimelines(a.ctx(), segment)
+		return pgctl.Inspect(a.cfg).RepairArchiveTimelines(a.ctx(), tested.Segment)
 	}
 	require.NoError(t, os.Remove(place.path("00000002.history.refuse")))
 	a.await("the gap is closed", func() bool { return !a.hasWarning("archive_timelines") })

@@ -4,12 +4,15 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -98,4 +101,48 @@ func TestCheckReplicationRules(t *testing.T) {
 	cfg.RequireSSL, cfg.SSLCert = true, "node.crt"
 	open, ignored = pgctl.Inspect(cfg).CheckReplicationRules()
 	require.Equal(t, [][]string{cfg.HBA[2:3], cfg.HBA[4:]}, [][]string{open, ignored})
+}
+
+// TestStandbyTestsItsAccessToTheArchive uses a standby whose restore command works only once a file
+// exists, as if its host lacked the backup tool's configuration.
+func TestStandbyTestsItsAccessToTheArchive(t *testing.T) {
+	t.Parallel()
+	prove.Only(t, "servers")
+	place := newArchive(t)
+	a := newPrimary(t, "a", place.strict)
+	b := newStandby(t, "b", a, place.strict, func(cfg *pgctl.Config) {
+		cfg.Archive.RestoreCommand = "test -e " + place.path("configured") + " && " + cfg.Archive.RestoreCommand
+	})
+	_, err := pgctl.Inspect(b.cfg).CheckArchive(b.ctx())
+	require.ErrorIs(t, err, errors.ErrUnsupported)
+
+	// archive completes a segment, and tells the standby as a node would.
+	archive := func() string {
+		tested, err := pgctl.Inspect(a.cfg).CheckArchive(a.ctx())
+		require.NoError(t, err)
+		require.NoError(t, a.SelfCheck(a.ctx()))
+		end := a.status().Flushed
+		b.await("replay", func() bool { return b.status().Replayed >= end })
+		require.NoError(t, b.EnsureSlots(b.ctx(), []pg.Slot{{Name: pg.ArchiveSlot, Advance: end}}))
+		b.status()
+		return tested.Segment
+	}
+	warns := func() bool {
+		b.status()
+		warnings, err := b.Warnings(b.ctx())
+		require.NoError(t, err)
+		codes, _ := warn.Split(warnings)
+		return slices.Contains(codes, string(warn.Archive))
+	}
+	archive()
+	segment := archive()
+	_, err = pgctl.Inspect(b.cfg).CheckArchive(b.ctx())
+	require.ErrorIs(t, err, pg.ErrRestoreCommand)
+	require.Eventually(t, warns, time.Minute, 100*time.Millisecond)
+
+	require.NoError(t, os.WriteFile(place.path("configured"), nil, 0o644))
+	tested, err := pgctl.Inspect(b.cfg).CheckArchive(b.ctx())
+	require.NoError(t, err)
+	require.Equal(t, servercheck.ArchiveTest{Segment: segment, OnStandby: true}, tested)
+	require.Eventually(t, func() bool { return !warns() }, time.Minute, 100*time.Millisecond)
 }

@@ -63,6 +63,7 @@ func (c *Controller) serverWarnings(ctx context.Context) ([]pg.Warning, error) {
 			return nil, err
 		}
 	}
+	warnings = append(warnings, c.archiveMonitor.AccessWarnings()...)
 	return append(warnings, found.Warnings(c.clock.Now())...), nil
 }
 

@@ -313,12 +313,12 @@ func (i inspector) SurveyArchive(ctx context.Context, position pg.Position) (ser
 }
 
 // CheckArchive implements servercheck.Inspector.
-func (i inspector) CheckArchive(ctx context.Context) (segment string, err error) {
+func (i inspector) CheckArchive(ctx context.Context) (result servercheck.ArchiveTest, err error) {
 	err = withRunningServer(ctx, i.config, func(c *Controller, session *client.Session) error {
-		segment, err = c.archiver.Check(ctx, session, c.statePath(logName))
+		result, err = c.archiver.Check(ctx, session, c.statePath(logName))
 		return err
 	})
-	return segment, err
+	return result, err
 }
 
 // CheckPassword implements servercheck.Inspector.

@@ -95,8 +95,11 @@ func (o *observer) status(ctx context.Context) (found pg.Status, _ error) {
 	if row.Paused {
 		status.LowLimits = o.server.lowLimits(server)
 	}
-	err = o.fill(&status, row)
-	return status, err
+	if err := o.fill(&status, row); err != nil {
+		return status, err
+	}
+	o.archiveMonitor.ObserveProgress(status.Lineage, status.SlotsFrom[pg.ArchiveSlot], row.Segment)
+	return status, nil
 }
 
 // recovery returns the WAL replay progress of a starting server.

@@ -2,6 +2,8 @@ package preflight
 
 import (
 	"context"
+	"errors"
+	"fmt"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
@@ -21,15 +23,27 @@ func checkArchivePrograms(ctx context.Context, cfg *config.Config) error {
 	return nil
 }
 
-// CheckArchive tests the archive of the local primary; see servercheck.Inspector.CheckArchive.
+// CheckArchive is TestArchive for a caller that needs a primary.
 func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ error) {
+	result, err := TestArchive(ctx, cfg)
+	if result.OnStandby {
+		return "", fmt.Errorf("%w on a replica; run the command on the primary", errors.ErrUnsupported)
+	}
+	return result.Segment, err
+}
+
+// TestArchive tests the archive from the local server; see servercheck.Inspector.CheckArchive.
+func TestArchive(ctx context.Context, cfg *config.Config) (none servercheck.ArchiveTest, _ error) {
 	switch {
 	case cfg.Witness.Enabled:
-		return "", cfg.Problem("witness.enabled", "is set, and a witness archives nothing; run the command on the primary")
+		return none, cfg.Problem("witness.enabled", "is set, and a witness archives nothing; run the command on a database server")
 	case cfg.Postgres.Archive.Command == "":
-		return "", cfg.Problem("postgres.archive.command", "is not set, so no WAL is archived; see /usr/share/doc/pghad/docs/backup.md")
+		return none, cfg.Problem("postgres.archive.command", "is not set, so no WAL is archived; see /usr/share/doc/pghad/docs/backup.md")
 	case cfg.Backup.RestoreCommand == "":
-		return "", cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see /usr/share/doc/pghad/docs/backup.md")
+		return none, cfg.Problem("backup.restore_command", "is not set, so the archive cannot be read; see /usr/share/doc/pghad/docs/backup.md")
+	}
+	if err := checkArchivePrograms(ctx, cfg); err != nil {
+		return none, err
 	}
 	return pgctl.Inspect(localnode.LocalServer(cfg)).CheckArchive(ctx)
 }

@@ -62,12 +62,13 @@ type Inspector interface {
 	CheckUpstream(ctx context.Context, up pg.Upstream) error
 
 	// CheckArchive completes a WAL segment on the running local primary, waits until the server has
-	// archived it, fetches it with Archive.RestoreCommand and compares the two. It returns the name of
-	// the segment. The error wraps errors.ErrUnsupported if the server is not ready for the test.
-	CheckArchive(ctx context.Context) (segment string, err error)
+	// archived it, fetches it with Archive.RestoreCommand and compares the two. A standby must not
+	// archive, so there it only fetches a segment that the primary has archived. The error wraps
+	// errors.ErrUnsupported if the server is not ready for the test.
+	CheckArchive(ctx context.Context) (ArchiveTest, error)
 
 	// RepairArchiveTimelines ensures that PostgreSQL's default recovery follows the archive up to the
-	// running local primary. The segment argument is the result of CheckArchive. It archives the history
+	// running local primary. The segment argument is from CheckArchive. It archives the history
 	// files that the archive lacks and returns their timelines, and fails if the archive has a later one.
 	//
 	// The primary's controller does the same in the background after each start or promotion.
@@ -82,6 +83,12 @@ type Inspector interface {
 	// would keep its settings and its archive without a controller. Commits then wait for no standby. The
 	// overrides replace any setting, such as hba_file. Standalone makes no changes.
 	Standalone(overrides map[string]string) (map[string]string, error)
+}
+
+// ArchiveTest is the result of Inspector.CheckArchive.
+type ArchiveTest struct {
+	Segment   string // the name of the segment that was fetched
+	OnStandby bool
 }
 
 // ArchiveSurvey describes what a WAL archive has beyond a position.

@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/servercheck"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/pg"
@@ -19,39 +20,80 @@ import (
 
 // This file has the checks that run while another controller manages the server.
 
-// Check archives a new segment of a running primary, reads it back, and returns its name. The session
-// must belong to a superuser. Errors refer the operator to serverLog.
-func (a *Archiver) Check(ctx context.Context, session *client.Session, serverLog string) (segment string, _ error) {
+// Check implements servercheck.Inspector.CheckArchive. The session must belong to a superuser. Errors
+// refer the operator to serverLog.
+func (a *Archiver) Check(ctx context.Context, session *client.Session, serverLog string) (result servercheck.ArchiveTest, _ error) {
 	row, err := session.Row(ctx, "SELECT pg_is_in_recovery(), current_setting('archive_mode'), reset_val, now() FROM pg_settings WHERE name = 'archive_command'")
 	if err != nil {
-		return "", err
+		return result, err
 	}
 	script, err := host.ReadIfExists(a.statePath(scriptFile))
 	if err != nil {
-		return "", err
+		return result, err
 	}
 	command := a.Settings().Command
 	usesScript := strings.HasSuffix(row[2], scriptFile+"'") && script == scriptFor(command)
 	isInline := strings.HasSuffix(row[2], "\n"+command) // The agent is from an earlier release.
 	switch {
-	case row[0] == "t":
-		return "", notReadyError("this node is a replica, and only the primary archives; run the command on the primary")
 	case !usesScript && !isInline:
-		return "", notReadyError("PostgreSQL does not use the configured archive command yet; run sudo pghad reload")
+		return result, notReadyError("PostgreSQL does not use the configured archive command yet; run sudo pghad reload")
 	case row[1] == "off":
-		return "", notReadyError("PostgreSQL must restart before it archives; run sudo pghad restart --pending")
+		return result, notReadyError("PostgreSQL must restart before it archives; run sudo pghad restart --pending")
+	case row[0] == "t":
+		result.OnStandby = true
+		result.Segment, err = a.fetchLatest(ctx, session)
+		return result, err
 	}
-	if segment, err = switchWAL(ctx, session); err != nil {
+	if result.Segment, err = switchWAL(ctx, session); err != nil {
+		return result, err
+	}
+	local, err := os.ReadFile(a.walPath(result.Segment)) // A checkpoint may soon recycle the file.
+	if err != nil {
+		return result, err
+	}
+	if err := a.awaitArchived(ctx, session, result.Segment, row[3], serverLog); err != nil {
+		return result, err
+	}
+	return result, a.fetchBack(ctx, result.Segment, local)
+}
+
+// fetchLatest fetches the last segment that a standby knows to be archived, and returns its name.
+func (a *Archiver) fetchLatest(ctx context.Context, session *client.Session) (string, error) {
+	rows, err := session.Rows(ctx, "SELECT restart_lsn, pg_last_wal_replay_lsn() FROM pg_replication_slots "+
+		"WHERE restart_lsn IS NOT NULL AND slot_name = "+client.QuoteLiteral(pg.ArchiveSlot))
+	if err != nil {
 		return "", err
 	}
-	local, err := os.ReadFile(a.walPath(segment)) // A checkpoint may soon recycle the file.
+	if len(rows) == 0 {
+		return "", notReadyError("this replica knows of no archived WAL; run the command on the primary first")
+	}
+	unarchived, errSlot := pg.ParseLSN(rows[0][0])
+	replayed, errReplay := pg.ParseLSN(rows[0][1])
+	local, errData := datadir.ReadBackup(a.cfg.DataDir)
+	if err := errors.Join(errSlot, errReplay, errData); err != nil {
+		return "", err
+	}
+	timeline, err := datadir.TimelineOf(a.walPath(), local.Geometry, replayed)
 	if err != nil {
-		return segment, err
+		return "", err
 	}
-	if err := a.awaitArchived(ctx, session, segment, row[3], serverLog); err != nil {
-		return segment, err
+	lineage := datadir.LineageOf(a.walPath(), timeline)
+	size := local.Geometry.Segment
+	boundary := unarchived - unarchived%pg.LSN(size)
+	// The slot follows the primary's with a delay, so the first archived segment may still be ahead of it.
+	if name := segmentBefore(lineage, boundary+pg.LSN(size), size); a.canFetch(ctx, name) {
+		return name, nil
 	}
-	return segment, a.fetchBack(ctx, segment, local)
+	name := segmentBefore(lineage, boundary, size)
+	if _, err := a.peek(ctx, name); err != nil {
+		return name, fmt.Errorf("%w; if archiving has just been turned on, run the command on the primary first", err)
+	}
+	return name, nil
+}
+
+func (a *Archiver) canFetch(ctx context.Context, name string) bool {
+	_, err := a.peek(ctx, name)
+	return err == nil
 }
 
 // notReadyError explains why a check cannot run.

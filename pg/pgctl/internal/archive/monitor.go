@@ -15,8 +15,8 @@ import (
 // delayThreshold is how long a WAL file may wait for archiving before it triggers a warning.
 const delayThreshold = 5 * time.Minute
 
-// Monitor works in the background on a primary. It keeps the archive queue moving, and keeps the
-// primary's timeline reachable in the archive.
+// Monitor works in the background. On a primary, it keeps the archive queue moving, and keeps the
+// primary's timeline reachable in the archive. On any server, it tests the access to the archive.
 type Monitor struct {
 	*Archiver
 	connect  func(context.Context, client.Purpose) (*client.Session, error)
@@ -24,6 +24,7 @@ type Monitor struct {
 
 	queueWork    task.Task // runs CheckQueue
 	timelineWork task.Task // runs keep
+	access       accessTest
 
 	mu      sync.Mutex  // protects the fields below
 	checked time.Time   // when the last check of the queue ended
@@ -41,6 +42,7 @@ func NewMonitor(a *Archiver, connect func(context.Context, client.Purpose) (*cli
 func (m *Monitor) End() {
 	m.queueWork.End()
 	m.timelineWork.End()
+	m.access.work.End()
 }
 
 // Warnings returns the warnings about a primary's archive. It forgets a gap that was found at a
