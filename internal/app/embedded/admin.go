@@ -325,11 +325,7 @@ func RepairKeepsData(ctx context.Context, cfg *config.Config) (bool, error) {
 	if exists, err := hasData(dir); exists || err != nil {
 		return exists, err
 	}
-	settings, err := etcdConfig(cfg)
-	if err != nil {
-		return false, err
-	}
-	peers, err := probePeers(ctx, Current(cfg), settings)
+	peers, err := probePeers(ctx, Current(cfg))
 	for _, name := range slices.Sorted(maps.Keys(peers)) {
 		if peers[name].reachable && !peers[name].empty {
 			return false, fmt.Errorf("cannot repair the embedded etcd: %s contains no etcd data; run this command on %s, which has the data", dir, name)

@@ -12,8 +12,6 @@ import (
 	"syscall"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
-
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/certs"
 )
@@ -26,11 +24,9 @@ const RecoveryHint = "check that pghad is running on a majority of the nodes, an
 func Diagnose(ctx context.Context, cfg *config.Config) string {
 	list, saved := readMembership(cfg)
 	cfg = Current(cfg)
-	files := cfg.DCS.TLS
-	security := transport.TLSInfo{CertFile: files.CertFile, KeyFile: files.KeyFile, TrustedCAFile: files.CAFile}
 	probing, cancel := context.WithTimeout(ctx, cfg.Timing.Request)
 	defer cancel()
-	states, err := probeMembers(probing, cfg, security, cfg.DCS.Embedded.Members)
+	states, err := probeMembers(probing, cfg, cfg.DCS.Embedded.Members)
 	if err != nil || len(states) == 0 || ctx.Err() != nil {
 		return RecoveryHint
 	}
@@ -55,6 +51,7 @@ const (
 	isEmpty       = "without data"
 	isStopped     = "not running"
 	isUnreachable = "unreachable"
+	isStalled     = "accepting connections but not responding"
 	isExpired     = "with an expired certificate"
 )
 
@@ -68,6 +65,8 @@ func (s peerState) String() string {
 		return isRunning
 	case errors.Is(s.err, syscall.ECONNREFUSED):
 		return isStopped
+	case isNetwork && failure.Timeout() && s.connected:
+		return isStalled
 	case isNetwork && failure.Timeout(), errors.Is(s.err, syscall.EHOSTUNREACH), errors.Is(s.err, syscall.ENETUNREACH):
 		return isUnreachable
 	case s.expiredCertificate() != nil:
@@ -131,11 +130,13 @@ func advise(cfg *config.Config, states map[string]peerState) string {
 			running = append(running, node)
 		}
 	}
-	var lost, unreachable int
+	var lost, unreachable, stalled int
 	for _, state := range states {
 		switch {
 		case state.String() == isUnreachable:
 			unreachable++
+		case state.String() == isStalled:
+			stalled++
 		// An initial member of a new store also has no data until it starts.
 		case state.empty && len(running) > 0 && states[running[0]].store != storeID(cfg, state.identity):
 			lost++
@@ -144,6 +145,9 @@ func advise(cfg *config.Config, states map[string]peerState) string {
 	switch tolerated := (len(states) - 1) / 2; {
 	case lost > tolerated:
 		return "too few members have data to form a majority, so run pghad store repair on " + running[0]
+	// Opening a connection takes only small packets, and the TLS handshake sends the first large ones.
+	case stalled > 0:
+		return "check that large packets pass between the hosts (MTU), and that those hosts are not frozen or overloaded"
 	case lost+unreachable > tolerated:
 		return `check the hosts and the network; for hosts that will not return, see "Lost majority" in /usr/share/doc/pghad/docs/runbooks.md`
 	}

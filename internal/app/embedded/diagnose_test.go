@@ -153,3 +153,18 @@ func TestOnlyObservedCrashesCount(t *testing.T) {
 	}, time.Minute, 10*time.Millisecond)
 	require.NotContains(t, string(starts), ".")
 }
+
+// TestStalledHandshakeIsNotAnUnreachableHost uses a listener whose connections nobody serves.
+func TestStalledHandshakeIsNotAnUnreachableHost(t *testing.T) {
+	t.Parallel()
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, silent.Close()) })
+	cfg := threeMembers(t)
+	url := "https://" + silent.Addr().String()
+	states, err := probeMembers(t.Context(), cfg, map[string]string{"b": url, "c": url})
+	require.NoError(t, err)
+	require.Equal(t, isStalled, states["b"].String())
+	states["a"] = peerState{reachable: true}
+	require.Contains(t, advise(cfg, states), "MTU")
+}

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -103,7 +104,7 @@ var errRestored = errors.New("a snapshot was restored")
 // tryBootstrapOrJoin makes one attempt to bootstrap or join the etcd cluster. It returns a
 // description of what the member is waiting for, or an empty string if the member can start.
 func tryBootstrapOrJoin(ctx context.Context, cfg *config.Config, settings *embed.Config, identity *identity, callers *callers) (why string, err error) {
-	peerStates, err := probePeers(ctx, cfg, settings)
+	peerStates, err := probePeers(ctx, cfg)
 	if err != nil {
 		return "", err
 	}
@@ -206,6 +207,7 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config, calle
 		return why
 	}
 	url := cfg.DCS.Embedded.Members[cfg.Node]
+	hasDuplicate := slices.ContainsFunc(now.Namesakes, func(n stored.Namesake) bool { return n.Node == cfg.Node })
 	for _, m := range members {
 		switch {
 		case m.Node != cfg.Node && m.URL != url:
@@ -213,6 +215,9 @@ func join(ctx context.Context, cfg *config.Config, settings *embed.Config, calle
 		// whose kernel still accepts connections.
 		case m.Responds(), m.URL != url && m.listens(ctx):
 			return fmt.Sprintf("pghad to be stopped at %s, where node %s is still running", m.Address(), m.Node)
+		// The original keeps its name and its member through a restart, during which it does not respond.
+		case m.URL != url && hasDuplicate:
+			return "the duplicate of node " + cfg.Node + " to be stopped, or to take over the name; see pghad list"
 		// A clone of the host can have the same address on another network, where it cannot see the original.
 		case m.URL == url && !callers.areMajority(members, m):
 			return "the other members to reach it at " + url + "; check the firewall, and whether this host is a copy of node " + cfg.Node

@@ -31,6 +31,7 @@ const (
 // runningMember is a started etcd server with its listeners.
 type runningMember struct {
 	*embed.Etcd
+	copies        *copyCheck
 	failed        <-chan error // receives the error of a listener
 	stopListeners func()
 }
@@ -41,44 +42,71 @@ func (m *runningMember) Close() {
 	m.Etcd.Close()
 }
 
-// startListening starts etcd. With client certificates, pghad serves both ports in place of etcd, whose
-// own listeners can reject only known serial numbers, and never close a connection that they have
-// accepted.
+// startListening starts etcd. pghad always serves the peer port in place of etcd, to add the requests of
+// copyCheck. With client certificates, it also serves the client port, because etcd's own listeners can
+// reject only known serial numbers, and never close a connection that they have accepted.
 func startListening(ctx context.Context, cfg *config.Config, settings embed.Config, logger *slog.Logger) (*runningMember, error) {
 	client := settings.ListenClientUrls[0]
 	peer := settings.ListenPeerUrls[0]
-	if !settings.ClientTLSInfo.ClientCertAuth || client.Scheme != "https" || peer.Scheme != "https" {
-		server, err := embed.StartEtcd(&settings)
-		if err != nil {
-			return nil, err
-		}
-		return &runningMember{Etcd: server, failed: server.Err(), stopListeners: func() {}}, nil
-	}
-
 	peers, err := transport.NewListenerWithOpts(peer.Host, peer.Scheme,
 		transport.WithTLSInfo(&settings.PeerTLSInfo), transport.WithTimeout(rafthttp.ConnReadTimeout, rafthttp.ConnWriteTimeout))
 	if err != nil {
 		return nil, fmt.Errorf("could not listen on %s: %w", peer.Host, err)
 	}
+	settings.ListenPeerUrls = nil
+	if !settings.ClientTLSInfo.ClientCertAuth || client.Scheme != "https" || peer.Scheme != "https" {
+		server, err := embed.StartEtcd(&settings)
+		if err != nil {
+			return nil, errors.Join(err, peers.Close())
+		}
+		return servePeers(newCopyCheck(cfg), server, peers), nil
+	}
+
 	clients, err := new(net.ListenConfig).Listen(ctx, "tcp", client.Host)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("could not listen on %s: %w", client.Host, err), peers.Close())
 	}
 	settings.ListenClientUrls = nil
-	settings.ListenPeerUrls = nil
 	server, err := embed.StartEtcd(&settings)
 	if err != nil {
 		return nil, errors.Join(err, peers.Close(), clients.Close())
 	}
-	return serveListeners(ctx, newAccessControl(cfg, server.Server, logger), server, peers, clients), nil
+	return serveListeners(ctx, newAccessControl(cfg, server.Server, logger), newCopyCheck(cfg), server, peers, clients), nil
+}
+
+// servePeers serves the peer port of a member without client certificates until the member is closed.
+func servePeers(copies *copyCheck, server *embed.Etcd, peers net.Listener) *runningMember {
+	peerServer := &http.Server{
+		Handler:     copies.peerHandler(server.Server, server.GetLogger()),
+		ReadTimeout: readTimeout,
+		ErrorLog:    slog.NewLogLogger(slog.DiscardHandler, slog.LevelError), // These are the clients' errors.
+	}
+	failed := make(chan error, 2)
+	served := make(chan struct{})
+	var tasks sync.WaitGroup
+	tasks.Go(func() {
+		failed <- peerServer.Serve(peers)
+		close(served)
+	})
+	tasks.Go(func() {
+		select {
+		case err := <-server.Err():
+			failed <- err
+		case <-served:
+		}
+	})
+	return &runningMember{Etcd: server, copies: copies, failed: failed, stopListeners: func() {
+		_ = peerServer.Close() // The peers reconnect anyway.
+		tasks.Wait()
+	}}
 }
 
 // serveListeners serves the peer and the client port until the member is closed. The client listener is
 // not encrypted yet.
-func serveListeners(ctx context.Context, access *accessControl, server *embed.Etcd, peers, clients net.Listener) *runningMember {
+func serveListeners(ctx context.Context, access *accessControl, copies *copyCheck, server *embed.Etcd, peers, clients net.Listener) *runningMember {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // A member hands over its leadership first.
 	settings := server.Config()
-	peerServer := access.newServer(etcdhttp.NewPeerHandler(server.GetLogger(), server.Server))
+	peerServer := access.newServer(copies.peerHandler(server.Server, server.GetLogger()))
 	peerServer.ReadTimeout = readTimeout
 	clientServer := access.newServer(clientHandler(server))
 	access.learn(ctx)
@@ -101,7 +129,7 @@ func serveListeners(ctx context.Context, access *accessControl, server *embed.Et
 		}
 		failed <- clientServer.Serve(encrypted)
 	})
-	return &runningMember{Etcd: server, failed: failed, stopListeners: func() {
+	return &runningMember{Etcd: server, copies: copies, failed: failed, stopListeners: func() {
 		cancel()
 		draining, stop := context.WithTimeout(context.WithoutCancel(ctx), drainTimeout)
 		defer stop()

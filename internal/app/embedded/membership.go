@@ -98,7 +98,8 @@ func Remember(cfg *config.Config, members []Info) error {
 // followMembership keeps membershipFile up to date until ctx is canceled. If the node has moved, it
 // also registers the member's new peer URL. Until then, the other members cannot connect to this
 // member, but it can communicate with them over the connections that it opens itself.
-func followMembership(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) {
+func followMembership(ctx context.Context, cfg *config.Config, member *runningMember, logger *slog.Logger) {
+	server := member.Server
 	select {
 	case <-server.ReadyNotify(): // A member that is still replaying its log has an outdated list.
 	case <-ctx.Done():
@@ -106,7 +107,7 @@ func followMembership(ctx context.Context, cfg *config.Config, server *etcdserve
 	}
 	logged := ""
 	for {
-		err := updatePeerURL(ctx, cfg, server, logger)
+		err := updatePeerURL(ctx, cfg, member, logger)
 		if err == nil {
 			err = Remember(cfg, localMembers(server))
 		}
@@ -120,11 +121,19 @@ func followMembership(ctx context.Context, cfg *config.Config, server *etcdserve
 	}
 }
 
-func updatePeerURL(ctx context.Context, cfg *config.Config, server *etcdserver.EtcdServer, logger *slog.Logger) error {
+func updatePeerURL(ctx context.Context, cfg *config.Config, member *runningMember, logger *slog.Logger) error {
+	server := member.Server
 	own := server.Cluster().Member(server.MemberID())
 	url := server.Cfg.PeerURLs.StringSlice()
 	if own == nil || slices.Equal(own.PeerURLs, url) {
 		return nil
+	}
+	// A copy that took the registered address would turn the original into the copy.
+	switch original, answered := member.copies.findOriginal(ctx, allMembers); {
+	case original != "":
+		return errCopy
+	case !answered && len(server.Cluster().Members()) > 1:
+		return fmt.Errorf("could not register the peer URL %s: no member has confirmed that %s is unused", url[0], own.PeerURLs[0])
 	}
 	own.PeerURLs = url
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)

@@ -2,7 +2,10 @@ package embedded_test
 
 import (
 	"context"
+	"log/slog"
 	"maps"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -10,8 +13,12 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/dcs"
+	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
+	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
@@ -147,4 +154,49 @@ func TestCheckJoin(t *testing.T) {
 		}
 		require.Equal(t, c.refused, embedded.CheckJoin(members, c.node) != nil, "%+v", c)
 	}
+}
+
+// cloneOf returns the configuration of a copy of the third node's data, at other ports.
+func cloneOf(t *testing.T, original *config.Config, ports []int) *config.Config {
+	t.Helper()
+	clone := nodeConfigs(t, "http", slices.Concat(ports[:4], ports[6:]), []string{"a", "b", "c"})[2]
+	require.NoError(t, os.CopyFS(clone.DCS.Embedded.DataDir, os.DirFS(original.DCS.Embedded.DataDir)))
+	return clone
+}
+
+// TestCopyOfTheDataDoesNotRun verifies that a clone of a running member neither starts nor takes its
+// address, and that it replaces the original only once no agent is stepping aside.
+func TestCopyOfTheDataDoesNotRun(t *testing.T) {
+	t.Parallel()
+	ports, err := testbed.FreePorts(8)
+	require.NoError(t, err)
+	all := nodeConfigs(t, "http", ports, []string{"a", "b", "c"})
+	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
+	awaitMembers(t, all[0], allServing)
+	ids := awaitVoters(t, all[0], 3)
+	early, late := cloneOf(t, all[2], ports), cloneOf(t, all[2], ports)
+
+	require.ErrorIs(t, embedded.MoveUnchecked(t.Context(), late), embedded.ErrCopy)
+	require.DirExists(t, filepath.Join(late.DCS.Embedded.DataDir, "member.copy"))
+
+	keys, err := record.NewKeys(early.Namespace, early.Cluster)
+	require.NoError(t, err)
+	store, err := stores.Open(t.Context(), all[0], slog.New(slog.DiscardHandler))
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, store.Close()) })
+	require.Eventually(t, func() bool {
+		_, err := dcs.Put(t.Context(), store, keys.Namesake("c"), stored.Encode(stored.Namesake{Format: stored.Format}))
+		return err == nil
+	}, eventTimeout, 10*time.Millisecond)
+	stop, log := runLogged(t, early)
+	defer stop()
+	require.Eventually(t, func() bool { return strings.Contains(log(), "is still running") }, eventTimeout, 10*time.Millisecond)
+	require.DirExists(t, filepath.Join(early.DCS.Embedded.DataDir, "member.copy"))
+
+	stops[2]()
+	require.Eventually(t, func() bool { return strings.Contains(log(), "the duplicate of") }, eventTimeout, 10*time.Millisecond)
+	run(t, all[2])
+	awaitMembers(t, all[0], allServing)
+	require.Equal(t, ids, awaitVoters(t, all[0], 3))
+	awaitKnown(t, all[0], all[0].DCS.Embedded.Members)
 }

@@ -9,7 +9,9 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -35,6 +37,7 @@ type emptyMemberInfo struct {
 type peerState struct {
 	reachable bool
 	err       error // why the member is not reachable
+	connected bool  // the host accepted the connection before err
 	refuses   bool  // it has revoked this node's certificate
 	empty     bool
 	identity  string // set if the member is empty
@@ -124,21 +127,31 @@ func (v *emptyMemberServer) close() {
 }
 
 // probePeers probes all other members concurrently and returns their states by name.
-func probePeers(ctx context.Context, cfg *config.Config, settings *embed.Config) (map[string]peerState, error) {
+func probePeers(ctx context.Context, cfg *config.Config) (map[string]peerState, error) {
 	peers := maps.Clone(cfg.DCS.Embedded.Members)
 	delete(peers, cfg.Node)
-	return probeMembers(ctx, cfg, settings.PeerTLSInfo, peers)
+	return probeMembers(ctx, cfg, peers)
 }
 
-// probeMembers probes the given peer URLs concurrently and returns the states by node name.
-func probeMembers(ctx context.Context, cfg *config.Config, security transport.TLSInfo, peers map[string]string) (map[string]peerState, error) {
+// peerClient returns a client for the members' peer ports. The caller must close its idle connections.
+func peerClient(cfg *config.Config) (*http.Client, error) {
+	files := cfg.DCS.TLS
+	security := transport.TLSInfo{CertFile: files.CertFile, KeyFile: files.KeyFile, TrustedCAFile: files.CAFile}
 	peerTransport, err := transport.NewTransport(security, time.Second)
 	if err != nil {
 		return nil, fmt.Errorf("could not load the store's certificates: %w", err)
 	}
 	peerTransport.Proxy = nil
-	defer peerTransport.CloseIdleConnections()
-	client := &http.Client{Transport: peerTransport, Timeout: requestTimeout}
+	return &http.Client{Transport: peerTransport, Timeout: requestTimeout}, nil
+}
+
+// probeMembers probes the given peer URLs concurrently and returns the states by node name.
+func probeMembers(ctx context.Context, cfg *config.Config, peers map[string]string) (map[string]peerState, error) {
+	client, err := peerClient(cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer client.CloseIdleConnections()
 	var (
 		mu     sync.Mutex // protects others
 		others = map[string]peerState{}
@@ -159,10 +172,12 @@ func probeMembers(ctx context.Context, cfg *config.Config, security transport.TL
 // probePeer probes one member. For safety, any response other than the expected emptyMemberInfo
 // counts as a member with data.
 func probePeer(ctx context.Context, client *http.Client, peer string, want emptyMemberInfo) (result peerState) {
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{ConnectDone: func(_, _ string, err error) { connected.Store(err == nil) }})
 	var got emptyMemberInfo
 	status, _, err := get(ctx, client, peer+emptyMemberPath, &got)
 	if err != nil {
-		return peerState{err: err}
+		return peerState{err: err, connected: connected.Load()}
 	}
 	want.Identity = got.Identity
 	want.Members = got.Members
@@ -174,7 +189,7 @@ func probePeer(ctx context.Context, client *http.Client, peer string, want empty
 	}
 	_, header, err := get(ctx, client, peer+"/members", nil)
 	if err != nil {
-		return peerState{err: err}
+		return peerState{err: err, connected: connected.Load()}
 	}
 	return peerState{reachable: true, store: header.Get("X-Etcd-Cluster-Id")}
 }

@@ -74,6 +74,12 @@ func startAndServe(ctx context.Context, cfg *config.Config, settings *embed.Conf
 // start starts the member. A member without data retries until it has joined, because a newly
 // created cluster rejects membership changes at first.
 func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logger *slog.Logger) (*runningMember, error) {
+	// The loop reports an error. A repair starts a store of its own, so it needs no check.
+	if there, _ := hasData(cfg.DCS.Embedded.DataDir); there && !wantsRepair(cfg) {
+		if err := newCopyCheck(cfg).beforeStart(ctx, logger); err != nil {
+			return nil, err
+		}
+	}
 	for {
 		if err := installRestored(cfg); err != nil {
 			return nil, err
@@ -106,19 +112,25 @@ func start(ctx context.Context, cfg *config.Config, settings *embed.Config, logg
 	}
 }
 
-// serve runs the member until ctx is canceled, the member fails, or a repair or restore is
-// requested.
+// serve runs the member until ctx is canceled, the member fails or turns out to be a copy, or a
+// repair or restore is requested.
 func serve(ctx context.Context, cfg *config.Config, server *runningMember, logger *slog.Logger) error {
 	background, stop := context.WithCancel(ctx)
 	defer stop()
 	go promote(background, server.Server, logger)
-	go followMembership(background, cfg, server.Server, logger)
+	go followMembership(background, cfg, server, logger)
 	go moveLeaderOffPrimary(background, cfg, server.Server, logger)
 	go removeSurplusMembers(background, cfg, server.Server, logger)
 	go reclaimSpace(background, cfg, server.Server, logger)
 	repair := make(chan struct{})
 	go awaitRepair(background, cfg, server.Server, repair)
+	original := make(chan string, 1)
+	go server.copies.watch(background, original)
 	select {
+	case url := <-original:
+		stop()
+		shutdown(server)
+		return errors.Join(errCopy, discardCopy(ctx, cfg, url, logger))
 	case <-repair:
 		stop() // The tasks read the server's database, which shutdown closes.
 		shutdown(server)
