@@ -153,15 +153,22 @@ func parseTime(text string) (time.Time, error) {
 	return time.Time{}, errors.New("want a date, a time and a zone, such as '2026-05-04 13:59:00+02'")
 }
 
-// Settings returns the PostgreSQL settings for recovery to a timeline with a restore_command.
-func (b Backup) Settings(timeline pg.Timeline, command string) []conf.Setting {
+// Settings returns the PostgreSQL settings for recovery from the backup's own timeline to a target
+// timeline, with a restore_command.
+func (b Backup) Settings(own, target pg.Timeline, command string) []conf.Setting {
+	timeline := target.String()
+	// PostgreSQL accepts a number only if the timeline has a history file. That of the backup's own
+	// timeline is older than the backup, so it may have expired or may never have been archived.
+	if target == own {
+		timeline = "current"
+	}
 	inclusive := "on"
 	if b.Exclusive {
 		inclusive = "off"
 	}
 	settings := []conf.Setting{
 		{Name: "restore_command", Value: command},
-		{Name: "recovery_target_timeline", Value: timeline.String()},
+		{Name: "recovery_target_timeline", Value: timeline},
 		{Name: "recovery_target_action", Value: "promote"},
 		{Name: "recovery_target_inclusive", Value: inclusive},
 		{Name: "listen_addresses", Value: ""},

@@ -104,8 +104,9 @@ func (r *Restore) withServer(ctx context.Context, options []string, use func() e
 	return nil
 }
 
-// runRecovery recovers along a timeline, creates the roles, and shuts the server down.
-func (r *Restore) runRecovery(ctx context.Context, state conf.State, timeline pg.Timeline, source *source) (end recoveryEnd, err error) {
+// runRecovery recovers from the backup's own timeline along another, creates the roles, and shuts the
+// server down.
+func (r *Restore) runRecovery(ctx context.Context, state conf.State, own, timeline pg.Timeline, source *source) (end recoveryEnd, err error) {
 	user, err := r.Files.KeepUserFile()
 	if err != nil {
 		return end, err
@@ -115,7 +116,7 @@ func (r *Restore) runRecovery(ctx context.Context, state conf.State, timeline pg
 		return end, err
 	}
 	defer relay.Close() //nolint:errcheck // the next relay replaces pipes that remain
-	settings := r.Files.RecoveryConf(state, user, r.Backup.Settings(timeline, relay.Command()))
+	settings := r.Files.RecoveryConf(state, user, r.Backup.Settings(own, timeline, relay.Command()))
 	if err := r.Shell.User.WriteFile(r.dataPath(conf.ManagedFile), []byte(settings)); err != nil {
 		return end, err
 	}

@@ -68,6 +68,11 @@ func (r *Restore) dataPath(name ...string) string {
 	return filepath.Join(r.Shell.DataDir, filepath.Join(name...))
 }
 
+// anyTimeline keeps pgBackRest 2.55 and later from refusing a backup that does not lead to the newest
+// timeline in its repository, because Recover chooses the timeline. Unlike the equivalent option, the
+// variable is ignored with the targets that have no timeline.
+const anyTimeline = "PGBACKREST_TARGET_TIMELINE=current"
+
 // Copy restores the base backup into the empty data directory, and prepares it for recovery.
 func (r *Restore) Copy(ctx context.Context) error {
 	argv := make([]string, len(r.Backup.Command))
@@ -76,7 +81,7 @@ func (r *Restore) Copy(ctx context.Context) error {
 	}
 	r.Backup.Reportf("restoring the base backup with %s", filepath.Base(argv[0]))
 	stop := r.reportPeriodically(ctx, func() string { return fmt.Sprintf("restored %d MB", directorySize(r.Shell.DataDir)>>20) })
-	_, err := r.Programs.Execute(ctx, process.Tool{Argv: argv, Configured: r.Backup.Command})
+	_, err := r.Programs.Execute(ctx, process.Tool{Argv: argv, Configured: r.Backup.Command, Env: []string{anyTimeline}})
 	stop()
 	if err != nil {
 		return diagnose.ToolFault(r.Shell.DataDir, "", err)
@@ -156,7 +161,7 @@ func (r *Restore) Recover(ctx context.Context, state conf.State) error {
 		return err
 	}
 	r.Backup.Reportf("recovering along timeline %d", timeline)
-	end, err := r.runRecovery(ctx, state, timeline, source)
+	end, err := r.runRecovery(ctx, state, base.Checkpoint.Timeline, timeline, source)
 	if err != nil {
 		return err
 	}
