@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -13,7 +12,6 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/postgres/former"
-	"github.com/pghad/pghad/internal/test/docscript"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
@@ -58,15 +56,6 @@ func (s *copySite) run(script string) string {
 		require.NoError(s.node.tb, err, "%s\n%s\n%s", script, output, log)
 	}
 	return output
-}
-
-// follow runs a code block of the manual with the test's values in place of the examples.
-func (s *copySite) follow(page, fragment string) string {
-	s.node.tb.Helper()
-	return s.run(strings.NewReplacer(
-		"/var/lib/postgresql/orders.former-0", s.copy, "/var/lib/postgresql/backup-test", s.copy, "/backup/", s.dir+"/",
-		"55432", s.port, "/tmp", s.dir, "payments", "t", "orders", "postgres",
-	).Replace(docscript.Find(s.node.tb, "../../docs/"+page, fragment)))
 }
 
 func (s *copySite) sql(query string) string {
@@ -168,7 +157,7 @@ func TestCopyOfAService(t *testing.T) {
 	require.Equal(t, site.copy, site.run(`cp -a "$data" "$copy"; postgres -D "$copy" -C data_directory`))
 }
 
-// TestReadingRetainedData follows docs/discarded-data.md, and then takes the data back.
+// TestReadingRetainedData starts retained data as a standby, and then takes the data back.
 func TestReadingRetainedData(t *testing.T) {
 	t.Parallel()
 	prove.OnlyExhaustive(t)
@@ -190,11 +179,10 @@ func TestReadingRetainedData(t *testing.T) {
 				require.NoError(t, os.WriteFile(site.copy+"/pghad.conf", []byte(settings), 0o600))
 			}
 
-			const page = "discarded-data.md"
-			require.Empty(t, site.follow(page, "find -L"))
-			site.follow(page, "pg_ctl start")
-			site.follow(page, "pg_ctl stop")
-			require.Contains(t, site.run("cat t.sql"), "\n4711\n")
+			site.run(`touch "$copy/standby.signal"; pg_ctl start -D "$copy" -l "$copy/inspect.log" -o "-p ` + site.port +
+				` -k $PWD -c data_directory=$copy -c hba_file=$copy/pg_hba.conf -c ident_file=$copy/pg_ident.conf"`)
+			require.Equal(t, "4711", site.sql("SELECT i FROM t"))
+			site.run(`pg_ctl stop -D "$copy"`)
 
 			require.NoError(t, keeper.TakeBack(0))
 			require.Equal(t, settings, a.read("pghad.conf"))
@@ -206,59 +194,6 @@ func TestReadingRetainedData(t *testing.T) {
 			require.NoError(t, keeper.MarkShared(0))
 			_, err = site.try(`postgres -D "$copy" -c data_directory="$copy" -C port`)
 			require.Error(t, err, "data that shares its files must not start")
-			site.run(`ln "$(find "$copy/base" -type f | head -n 1)" link`)
-			require.NotEmpty(t, site.follow(page, "find -L"))
 		})
 	}
-}
-
-// TestTestingABackup follows docs/backup.md with a replica's backup from an earlier release.
-// The replica is down, so that the copy could take its place.
-func TestTestingABackup(t *testing.T) {
-	t.Parallel()
-	prove.OnlyExhaustive(t)
-	place := newArchive(t)
-	a := newPrimary(t, "a", place.command)
-	b := newStandby(t, "b", a, place.command)
-	site := newCopySite(t, b)
-	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))
-	site.run(`cp -a "$data" monday; ln -s ` + string(place) + " wal")
-	site.nameLocations("monday")
-	place.awaitArchived(a, a.switchSegment())
-
-	const page = "backup.md"
-	site.follow(page, "cp -a")
-	site.follow(page, "pg_ctl start")
-	a.await("the archived commit", func() bool { return site.sql("SELECT count(*) FROM t") == "1" })
-	require.NotEmpty(t, site.follow(page, "replay_timestamp"))
-	require.Equal(t, site.copy+"||off", site.sql("SELECT current_setting('data_directory'), current_setting('primary_conninfo'), current_setting('archive_mode')"))
-	site.follow(page, "pg_dumpall")
-	site.follow(page, "pg_ctl stop")
-	require.NoDirExists(t, site.copy)
-}
-
-// TestExportFromALostHost follows the runbook on a former primary whose publisher has new rows.
-func TestExportFromALostHost(t *testing.T) {
-	t.Parallel()
-	prove.OnlyExhaustive(t)
-	publisher := newPublisher(t)
-	a := newPrimary(t, "a")
-	a.subscribe(publisher, "")
-	a.sql("INSERT INTO t VALUES (7)")
-	require.NoError(t, a.Stop(a.ctx(), pg.StopImmediate))
-	publisher.sql("INSERT INTO t VALUES (8)")
-
-	runbooks, err := os.ReadFile("../../docs/runbooks.md")
-	require.NoError(t, err)
-	recipe := regexp.MustCompile("sudo systemctl stop pghad\n[^`]*pg_dump[^`]*").Find(runbooks)
-	site := newCopySite(t, a)
-	site.copy = a.cfg.DataDir
-	// Without recovery, the worker of the subscription would start within seconds.
-	check := "psql -XAt -h " + site.dir + " -p " + site.port + " -c 'SELECT pg_is_in_recovery()' >recovery; pg_dump"
-	site.run(strings.NewReplacer(
-		"sudo systemctl stop pghad", "", "sudo -u postgres pg_dump", check, "sudo -u postgres ", "", "/usr/lib/postgresql/15/bin/", "",
-		"/var/lib/postgresql/orders", site.copy, "55432", site.port, "/tmp", site.dir, "TABLE orders", "t postgres",
-	).Replace(string(recipe)))
-	require.Equal(t, "t", site.run("cat recovery"))
-	require.Equal(t, "7", site.run("grep -x '[78]' rows.sql"))
 }

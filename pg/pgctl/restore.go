@@ -41,6 +41,9 @@ func (f *bootstrapper) restore(ctx context.Context, backup pitr.Backup) error {
 	if err := f.copyBackup(ctx, r); err != nil {
 		return err
 	}
+	if backup.CopyOnly {
+		return pitr.ErrCopied
+	}
 	control, err := datadir.ReadControl(f.cfg.DataDir)
 	if err != nil {
 		return err
@@ -73,7 +76,7 @@ func (f *bootstrapper) copyBackup(ctx context.Context, r *restore.Restore) error
 	}
 	if resume {
 		f.log.Info("resuming recovery of the restored backup")
-		r.Backup.Reportf("resuming recovery of the restored backup")
+		r.Backup.Reportf("recovering the backup that was already copied")
 		return nil
 	}
 	if err := f.beginInit(ctx, swap.UnfinishedRestore); err != nil {

@@ -214,6 +214,43 @@ func TestRestoreRejectsAnArchiveWithAGap(t *testing.T) {
 	require.Equal(t, "1", f.rows(f.to("lsn", words[len(words)-1])), "the hint names a target that works")
 }
 
+// TestRestoreWithoutItsOwnHistoryFile restores a backup of timeline 2 after that timeline's history file
+// has expired.
+func TestRestoreWithoutItsOwnHistoryFile(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	f := newRestoreFixture(t)
+	f.retire()
+	f.promote(f.primary, 2)
+	base := f.primary.baseBackup()
+	f.backup.Command[2] = base + "/."
+	f.insert("2")
+	f.retire()
+	require.NoError(t, os.Remove(filepath.Join(string(f.archive), "00000002.history")))
+	require.NoError(t, os.RemoveAll(filepath.Join(base, "pg_wal", "00000002.history")))
+	require.Equal(t, "1,2", f.rows(f.backup))
+}
+
+// TestRestoreFromAGrowingArchive has a segment archived just after recovery has missed it.
+func TestRestoreFromAGrowingArchive(t *testing.T) {
+	t.Parallel()
+	prove.OnlyExhaustive(t)
+	f := newRestoreFixture(t)
+	f.insert("1")
+	f.primary.switchSegment()
+	f.insert("2")
+	late := filepath.Join(string(f.archive), f.primary.switchSegment())
+	f.retire()
+	require.NoError(t, os.Rename(late, late+".late"))
+	backup := f.backup
+	backup.Growing = true
+	require.ErrorIs(t, f.fail(backup), pg.ErrRestoreCommand, "a lasting gap")
+
+	// PostgreSQL removes the signal file when recovery ends.
+	backup.RestoreCommand += " || { test ! -e recovery.signal && cp " + string(f.archive) + "/%f.late %p; }"
+	require.Equal(t, "1", f.rows(backup))
+}
+
 // TestRestoreRejectsADamagedLastSegment damages a page header, and then only the last commit record.
 func TestRestoreRejectsADamagedLastSegment(t *testing.T) {
 	t.Parallel()

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/recovery"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/task"
 )
@@ -60,6 +61,9 @@ func (a *app) installer(place setup.Place) *setup.Installer {
 type initFlags struct {
 	placeFlags
 	existingFlags
+	fromBackupFlags
+	settings                          string
+	credentials                       setup.Credentials // the paths of the files
 	locale                            string
 	cluster, store, database, bundles string
 	nodes, witnesses, zones, clients  []string
@@ -73,7 +77,7 @@ func (a *app) initCluster() *cobra.Command {
 	flags := initFlags{storeFiles: map[string]*string{}}
 	cmd := &cobra.Command{
 		Use:   "init",
-		Short: "Create a cluster, empty or from the server on this host",
+		Short: "Create a cluster: empty, from the server on this host, or from a backup",
 		Long: `init generates everything that a new cluster needs: a certificate authority (CA), a
 certificate for each node, passwords, and a configuration file. It starts this node
 and writes a join bundle, NODE.bundle, for each other node. Copy each bundle to its
@@ -97,6 +101,12 @@ server's old service from starting it, restarts PostgreSQL once, and rewrites
 postgresql.conf, postgresql.auto.conf, pg_hba.conf and Debian's start.conf. If the command
 fails or is interrupted, the database keeps running, and the same command continues.
 
+With --from-backup, the cluster is created from a base backup and its WAL archive, which
+are recovered to their end unless you specify a target. The commands that read them come
+from --settings, and the other settings from the backup. init shows the access rules, their
+age and the settings that it cannot restore, and prompts. Subscriptions are disabled. The
+output is also written to restore.log in the state directory.
+
 With only two database servers, add a small third host with --witness. It stores only
 WAL and needs no PostgreSQL. With --zones, every commit is stored in two zones, and a
 cluster in three zones survives the loss of any one.
@@ -108,12 +118,11 @@ Repeating a successful init with the same arguments changes nothing.
 To start over after a mistake, run pghad reset.`,
 		Example: "  sudo pghad init --ssh --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
 			"  sudo pghad init --existing --ssh --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
+			"  sudo pghad init --from-backup --settings backup.yaml --old-cluster-gone --ssh --cluster orders \\\n" +
+			"      --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
 			"  sudo pghad init --cluster orders --nodes db1=10.0.0.11,db2=10.1.0.11 --witness w=10.2.0.11 \\\n" +
 			"      --zones db1=east,db2=west,w=third",
 		Args: cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			return a.runInit(cmd.Context(), flags)
-		}),
 	}
 	flags.add(cmd)
 	addSSHFlag(cmd, &flags.ssh)
@@ -127,7 +136,6 @@ To start over after a mistake, run pghad reset.`,
 	set.StringVar(&flags.locale, "locale", "", "`LOCALE` of the new cluster, which must be installed on every database server (default C.UTF-8)")
 	set.BoolVar(&flags.protectCommits, "protect-commits", true, "value of postgres.protect_commits; with false, the cluster needs no PostgreSQL module, and a failover can lose canceled commits")
 	addTrustedNetworkFlag(cmd, &flags.trustedNetwork)
-	flags.addExisting(cmd)
 	set.StringSliceVar(&flags.clients, "clients", nil, "`NETWORKS` that applications connect from, such as 10.0.0.0/24; defaults to each node's own networks")
 	set.StringVar(&flags.bundles, "bundles", ".", "`DIRECTORY` for the join bundles")
 	set.StringVar(&flags.storeUser, "store-username", "", "user `NAME` for a store that requires authentication")
@@ -139,11 +147,29 @@ To start over after a mistake, run pghad reset.`,
 	} {
 		flags.storeFiles[file.name] = set.String(file.flag, "", file.help)
 	}
+	set.StringVar(&flags.settings, "settings", "", "`FILE` with settings for all nodes, such as the archive and backup commands, in the syntax of pghad.yaml")
+	set.StringVar(&flags.credentials.CACert, "ca-cert", "", "`FILE` with the certificate of a CA that the clients already trust, and any intermediate CAs above it")
+	set.StringVar(&flags.credentials.CAKey, "ca-key", "", "`FILE` with the private key for --ca-cert, which signs the cluster's own CA and is not stored")
+	set.StringVar(&flags.credentials.ReplicationPassword, "replication-password", "", "`FILE` with the password of the replication role, instead of a generated one")
+	set.StringVar(&flags.credentials.APIPassword, "api-password", "", "`FILE` with the password of the REST API, instead of a generated one")
+	set.StringVar(&flags.credentials.DatabasePassword, "database-password", "", "`FILE` with the password of the application's role; with --from-backup, the one that the role already has")
+	cmd.MarkFlagsRequiredTogether("ca-cert", "ca-key")
+	flags.addExisting(cmd)
+	flags.addFromBackup(cmd)
 	if !a.terminal() {
 		requireFlags(cmd, "cluster", "nodes")
 	}
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*initResult, error) { return a.runInit(ctx, flags) })
 }
+
+// initResult is the output of init -o json. The JSON format is stable.
+type initResult struct {
+	task.Change
+	Restored *recovery.Report `json:"restored,omitempty"` // only from the run that has restored a backup
+}
+
+// Text is empty, because init prints the next steps as soon as they are known.
+func (*initResult) Text() string { return "" }
 
 // prompt asks for a value that no flag provided. Without a terminal, it uses the default, or fails
 // if there is none.
@@ -209,51 +235,86 @@ func (a *app) plan(ctx context.Context, flags initFlags) (cluster setup.Cluster,
 	return cluster, nil
 }
 
-func (a *app) runInit(ctx context.Context, flags initFlags) error {
+func (a *app) runInit(ctx context.Context, flags initFlags) (*initResult, error) {
 	if !flags.existing && flags.existingFlags != (existingFlags{yes: flags.yes}) {
-		return task.Usage(errors.New("--check, --server-ca and --replace-certificate require --existing"))
+		return nil, task.Usage(errors.New("--check, --server-ca and --replace-certificate require --existing"))
+	}
+	settings, err := readSettings(flags.settings)
+	if err != nil {
+		return nil, err
+	}
+	backup, err := a.backupSource(flags, settings)
+	if err != nil {
+		return nil, err
 	}
 	cluster, err := a.plan(ctx, flags)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	paths := map[string]string{}
-	files := map[string]string{}
-	for name, path := range flags.storeFiles {
-		if *path == "" {
-			continue
-		}
-		paths[name] = *path
-		if files[name], err = setup.ReadStoreFile(name, *path); err != nil {
-			return setup.WithExitCode(err)
-		}
+	options, storePaths, err := flags.options(settings)
+	if err != nil {
+		return nil, setup.WithExitCode(err)
+	}
+	if backup != nil {
+		options.Source = backup
 	}
 	self, err := cluster.Self()
 	if err != nil { // On the witness's host, a.place would ask for PostgreSQL.
-		return setup.WithExitCode(err)
+		return nil, setup.WithExitCode(err)
 	}
-	place, err := a.place(flags.placeFlags)
-	if err != nil {
-		return err
+	if options.Place, err = a.place(flags.placeFlags); err != nil {
+		return nil, err
 	}
-	options := setup.Options{
-		Place:      place,
-		Database:   flags.database,
-		Locale:     flags.locale,
-		StoreFiles: files,
-		Now:        time.Now(),
-
-		NoCommitModule: !flags.protectCommits,
-		TrustedNetwork: flags.trustedNetwork,
-	}
-	installer := a.installer(place)
+	installer := a.installer(options.Place)
 	installer.BundleDir = flags.bundles
 	installer.SSH = flags.ssh
-	if err := installer.CheckInit(ctx, cluster, self, options, paths); err != nil {
-		return err
+	if err := installer.CheckInit(ctx, cluster, self, options, storePaths); err != nil {
+		return nil, err
 	}
+	result := &initResult{}
 	if flags.existing {
-		return a.initExisting(ctx, cluster, self, options, flags)
+		result.Changed, err = a.initExisting(ctx, cluster, self, options, flags)
+	} else {
+		result.Changed, err = installer.Init(ctx, cluster, self, options)
 	}
-	return installer.Init(ctx, cluster, self, options)
+	if err != nil {
+		return nil, err
+	}
+	if backup != nil {
+		result.Restored = backup.Report
+	}
+	return result, nil
+}
+
+// options reads the files that the flags name. It also returns the source path of each file in
+// Options.StoreFiles. The settings may be nil.
+func (f initFlags) options(settings *config.Config) (options setup.Options, storePaths map[string]string, err error) {
+	options = setup.Options{
+		Database:   f.database,
+		Locale:     f.locale,
+		StoreFiles: map[string]string{},
+		Now:        time.Now(),
+
+		NoCommitModule: !f.protectCommits,
+		TrustedNetwork: f.trustedNetwork,
+	}
+	if settings != nil {
+		options.Settings = settings.SharedSettings()
+		options.TrustedNetwork = f.trustedNetwork || settings.TrustedNetwork
+		if len(f.clients) > 0 && (config.Setting{Key: "postgres.hba"}).In(options.Settings) {
+			return options, nil, errors.New("--clients cannot be combined with postgres.hba in --settings")
+		}
+	}
+	storePaths = map[string]string{}
+	for name, path := range f.storeFiles {
+		if *path == "" {
+			continue
+		}
+		storePaths[name] = *path
+		if options.StoreFiles[name], err = setup.ReadStoreFile(name, *path); err != nil {
+			return options, nil, err
+		}
+	}
+	options.Credentials, err = setup.ReadCredentials(f.credentials)
+	return options, storePaths, err
 }

@@ -3,10 +3,12 @@ package cli
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/convert"
+	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/setup"
 )
 
@@ -20,22 +22,31 @@ func (f *existingFlags) addExisting(cmd *cobra.Command) {
 	set := cmd.Flags()
 	set.BoolVar(&f.existing, "existing", false, "create the cluster from the PostgreSQL server that is running on this host")
 	set.BoolVar(&f.check, "check", false, "with --existing, only check the hosts and show what would change")
-	set.BoolVarP(&f.yes, "yes", "y", false, "with --existing, do not prompt for confirmation")
+	set.BoolVarP(&f.yes, "yes", "y", false, "with --existing or --from-backup, do not prompt for confirmation")
 	set.StringVar(&f.serverCA, "server-ca", "", "with --existing, the `FILE` with the CA of the server's certificate, if init does not find it")
 	set.BoolVar(&f.replaceCertificate, "replace-certificate", false, "with --existing, replace the server's certificate with one from pghad")
-	cmd.MarkFlagsMutuallyExclusive("existing", "database")
-	cmd.MarkFlagsMutuallyExclusive("existing", "locale")
+	for _, other := range []string{"database", "locale", "settings", "database-password", "ca-cert"} {
+		cmd.MarkFlagsMutuallyExclusive("existing", other)
+	}
 	cmd.MarkFlagsMutuallyExclusive("server-ca", "replace-certificate")
 }
 
 // initExisting converts the running server, or continues an earlier conversion.
-func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setup.Node, options setup.Options, flags initFlags) (err error) {
+func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setup.Node, options setup.Options, flags initFlags) (changed bool, err error) {
+	journal, err := convert.Load(options.Place)
+	if err != nil {
+		return false, err
+	}
+	if reordered := options.Place.InRecordedOrder(cluster); journal.Arguments == handover.Digest(reordered) {
+		cluster = reordered
+	}
+	unfinished := journal.Converting() || slices.Contains([]handover.Phase{"", handover.Left, handover.Configuring, handover.Waiting}, journal.Phase)
 	request := convert.Request{Cluster: cluster, Self: self, ReplaceCertificate: flags.replaceCertificate}
 	if flags.serverCA != "" {
 		request.ServerCA, err = setup.ReadStoreFile("server-ca.crt", flags.serverCA)
 	}
 	if err := errors.Join(err, cluster.Check(self)); err != nil {
-		return setup.WithExitCode(err)
+		return false, setup.WithExitCode(err)
 	}
 	installer := a.installer(options.Place)
 	installer.UI = ui{app: a, yes: flags.yes}
@@ -48,7 +59,7 @@ func (a *app) initExisting(ctx context.Context, cluster setup.Cluster, self setu
 		Check:           flags.check,
 		CheckCanConfirm: func() error { return a.checkCanConfirm(flags.yes || flags.check) },
 	}
-	return command.Run(ctx)
+	return unfinished && !flags.check, command.Run(ctx)
 }
 
 // checkHost returns the hidden command that init --existing runs on the other hosts, and in a copy of

@@ -42,28 +42,26 @@ PostgreSQL. A primary first switches over if possible. The data is kept.`,
 		Example: "  sudo pghad join n2.bundle && rm n2.bundle\n  ssh 10.0.0.12 sudo pghad join - < n2.bundle && rm n2.bundle",
 		Args:    oneArgument("the bundle file, such as n2.bundle"),
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		a.begun = true
-		return a.runJoin(cmd.Context(), flags, args[0], timeout)
-	}
 	flags.add(cmd)
 	addDuration(cmd.Flags(), &timeout, "timeout", setup.StartTimeout, "maximum `DURATION` to wait for the cluster to accept writes")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, args []string) (*task.Result, error) {
+		return resultOf(a.runJoin(ctx, flags, args[0], timeout))
+	})
 }
 
-func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeout time.Duration) error {
+func (a *app) runJoin(ctx context.Context, flags placeFlags, path string, timeout time.Duration) (changed bool, _ error) {
 	bundle, err := a.readBundle(path)
 	if err != nil {
-		return task.Exit(task.ExitUsage, err)
+		return false, task.Exit(task.ExitUsage, err)
 	}
 	if created, err := bundle.CreateOwner(ctx); err != nil {
-		return setup.WithExitCode(err)
+		return false, setup.WithExitCode(err)
 	} else if created {
 		a.sayf("created the system user postgres, which runs the witness")
 	}
 	place, err := a.place(flags)
 	if err != nil {
-		return err
+		return false, err
 	}
 	return a.installer(place).Join(ctx, bundle, timeout)
 }

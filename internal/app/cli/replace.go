@@ -90,25 +90,25 @@ func (a *app) replaceData(ctx context.Context, flags replaceFlags, logName strin
 const upgradeLog, restoreLog = "upgrade.log", "restore.log"
 
 // endReplacement implements --undo and --finish.
-func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade bool) error {
+func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade bool) (*task.Result, error) {
 	if err := a.checkCanConfirm(flags.yes); err != nil {
-		return err
+		return nil, err
 	}
 	if flags.undo {
 		log := restoreLog
 		if upgrade {
 			log = upgradeLog
 		}
-		return a.replaceData(ctx, flags, log, func(cfg *config.Config, options replace.Replacing) error {
+		return resultOf(true, a.replaceData(ctx, flags, log, func(cfg *config.Config, options replace.Replacing) error {
 			if err := replace.UndoReplacement(ctx, cfg, upgrade, options); err != nil {
 				return err
 			}
-			return a.print("done; start pghad on this node first, then on the others\n")
-		})
+			return a.printEarly("done; start pghad on this node first, then on the others\n")
+		}))
 	}
 	c, operations, err := a.openOperations(ctx, flags.clientFlags)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.close()
 	request := replace.FinishRequest{
@@ -120,7 +120,18 @@ func endReplacement(ctx context.Context, a *app, flags replaceFlags, upgrade boo
 	if upgrade {
 		request.Command = "upgrade"
 	}
-	return replace.Finish(ctx, a.session(c, flags.yes), operations, request)
+	return resultOf(replace.Finish(ctx, a.session(c, flags.yes), operations, request))
+}
+
+// resultOf returns the result of a procedure that has printed its own text.
+func resultOf(changed bool, err error) (*task.Result, error) {
+	switch {
+	case err != nil:
+		return nil, err
+	case changed:
+		return task.Changed(""), nil
+	}
+	return task.Unchanged(""), nil
 }
 
 // withRemote connects to the store and the agents of a running cluster.

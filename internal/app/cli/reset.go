@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 func (a *app) reset() *cobra.Command {
@@ -33,11 +34,12 @@ whole cluster over, run it on every host. With an external store, first stop all
 nodes and run pghad forget.`,
 		Example: "  sudo pghad reset",
 		Args:    cobra.NoArgs,
-		RunE:    a.command(func(cmd *cobra.Command) error { return a.runReset(cmd.Context(), file, yes) }),
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", setup.DefaultFile, "configuration `FILE` of this node")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
+		return resultOf(true, a.runReset(ctx, file, yes))
+	})
 }
 
 func (a *app) runReset(ctx context.Context, file string, yes bool) error {

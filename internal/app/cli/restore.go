@@ -20,6 +20,27 @@ type targetFlags struct {
 	withoutArchive                 bool
 }
 
+func (f *targetFlags) add(cmd *cobra.Command) {
+	set := cmd.Flags()
+	set.StringVar(&f.time, "time", "", "recover to a `TIME` with a zone, such as '2026-05-04 13:59:00+02'")
+	set.StringVar(&f.lsn, "lsn", "", "recover to a WAL `POSITION`")
+	set.StringVar(&f.name, "name", "", "recover to the restore point `NAME` (see pg_create_restore_point)")
+	set.StringVar(&f.xid, "xid", "", "recover to the commit of a `TRANSACTION`")
+	set.BoolVar(&f.immediate, "immediate", false, "recover to the end of the base backup")
+	set.BoolVar(&f.latest, "latest", false, "recover to the end of the WAL archive")
+	set.BoolVar(&f.exclusive, "exclusive", false, "stop just before the target instead of just after it")
+	set.StringVar(&f.timeline, "timeline", "", "`TIMELINE` to recover: latest, current or a number (default: the one that contains the target)")
+	set.BoolVar(&f.withoutArchive, "without-archive", false, "ignore the WAL archive, and use only the WAL in the backup and on this node")
+}
+
+// orLatest returns the flags with --latest, unless they have another target.
+func (f targetFlags) orLatest() targetFlags {
+	if f.time+f.lsn+f.name+f.xid == "" && !f.immediate {
+		f.latest = true
+	}
+	return f
+}
+
 func (a *app) restore() *cobra.Command {
 	var (
 		flags  replaceFlags
@@ -49,42 +70,33 @@ old data until --finish. Until then, --undo returns to the data from before the 
 restore, with pghad stopped on every node.`,
 		Example: "  pghad restore --time '2026-05-04 13:59:00+02'\n  pghad restore --undo\n  pghad restore --finish",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			if flags.all && !flags.finish {
-				return task.Usage(errors.New("--all requires --finish"))
-			}
-			if flags.allowDataLoss && !flags.finish {
-				return task.Usage(errors.New("--allow-data-loss requires --finish"))
-			}
-			if flags.undo || flags.finish {
-				if target != (targetFlags{}) {
-					return task.Usage(errors.New("--undo and --finish cannot be combined with a recovery target"))
-				}
-				return endReplacement(cmd.Context(), a, flags, false)
-			}
-			backup, err := target.backup(time.Now())
-			if err != nil {
-				return task.Usage(err)
-			}
-			if flags.maxPause <= 0 {
-				return task.Usage(errors.New("--max-pause must be positive"))
-			}
-			request := replace.RestoreRequest{Backup: backup, WithoutArchive: target.withoutArchive}
-			return runRestore(cmd.Context(), a, flags, request)
-		}),
 	}
 	flags.add(cmd, "the first restore")
 	cmd.Flags().BoolVar(&flags.allowDataLoss, "allow-data-loss", false, "with --finish, delete WAL that was never archived")
-	cmd.Flags().StringVar(&target.time, "time", "", "recover to a `TIME` with a zone, such as '2026-05-04 13:59:00+02'")
-	cmd.Flags().StringVar(&target.lsn, "lsn", "", "recover to a WAL `POSITION`")
-	cmd.Flags().StringVar(&target.name, "name", "", "recover to the restore point `NAME` (see pg_create_restore_point)")
-	cmd.Flags().StringVar(&target.xid, "xid", "", "recover to the commit of a `TRANSACTION`")
-	cmd.Flags().BoolVar(&target.immediate, "immediate", false, "recover to the end of the base backup")
-	cmd.Flags().BoolVar(&target.latest, "latest", false, "recover to the end of the WAL archive")
-	cmd.Flags().BoolVar(&target.exclusive, "exclusive", false, "stop just before the target instead of just after it")
-	cmd.Flags().StringVar(&target.timeline, "timeline", "", "`TIMELINE` to recover: latest, current or a number (default: the one that contains the target)")
-	cmd.Flags().BoolVar(&target.withoutArchive, "without-archive", false, "ignore the WAL archive, and use only the WAL in the backup and on this node")
-	return cmd
+	target.add(cmd)
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
+		if flags.all && !flags.finish {
+			return nil, task.Usage(errors.New("--all requires --finish"))
+		}
+		if flags.allowDataLoss && !flags.finish {
+			return nil, task.Usage(errors.New("--allow-data-loss requires --finish"))
+		}
+		if flags.undo || flags.finish {
+			if target != (targetFlags{}) {
+				return nil, task.Usage(errors.New("--undo and --finish cannot be combined with a recovery target"))
+			}
+			return endReplacement(ctx, a, flags, false)
+		}
+		backup, err := target.backup(time.Now())
+		if err != nil {
+			return nil, task.Usage(err)
+		}
+		if flags.maxPause <= 0 {
+			return nil, task.Usage(errors.New("--max-pause must be positive"))
+		}
+		request := replace.RestoreRequest{Backup: backup, WithoutArchive: target.withoutArchive}
+		return resultOf(true, runRestore(ctx, a, flags, request))
+	})
 }
 
 // backup converts the flags to a recovery target. It validates them, so that a mistake is found
@@ -133,6 +145,6 @@ func runRestore(ctx context.Context, a *app, flags replaceFlags, request replace
 		if err := replace.Restore(ctx, cfg, request); err != nil {
 			return err
 		}
-		return a.print("restored; start pghad on this node first, then on the others\n")
+		return a.printEarly("restored; start pghad on this node first, then on the others\n")
 	})
 }

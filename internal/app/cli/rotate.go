@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 
 	"github.com/spf13/cobra"
@@ -85,18 +86,17 @@ func (a *app) rotation(cmd *cobra.Command, rounds ...setup.Round) *cobra.Command
 	var flags bundleFlags
 	flags.add(cmd)
 	cmd.Args = cobra.NoArgs
-	cmd.RunE = a.command(func(cmd *cobra.Command) error {
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
 		if len(rounds) > 1 && !flags.ssh {
-			return task.Usage(errors.New("rotate all requires --ssh; without it, run rotate certificates and then rotate passwords"))
+			return nil, task.Usage(errors.New("rotate all requires --ssh; without it, run rotate certificates and then rotate passwords"))
 		}
 		installer, err := flags.installer(a)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		if finish, _ := cmd.Flags().GetBool("finish"); finish { // Only rotate ca has this flag.
-			return installer.Rotate(cmd.Context(), setup.RoundFinishCA)
+			return resultOf(true, installer.Rotate(ctx, setup.RoundFinishCA))
 		}
-		return installer.Rotate(cmd.Context(), rounds...)
+		return resultOf(true, installer.Rotate(ctx, rounds...))
 	})
-	return cmd
 }

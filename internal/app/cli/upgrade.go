@@ -43,35 +43,6 @@ The nodes retain their old data until --finish. To return to it, stop pghad on e
 node, and run --undo on the replica that pghad list names.`,
 		Example: "  pghad upgrade --to 18 --check\n  pghad upgrade --to 18\n  pghad upgrade --finish",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			request.AllowDataLoss = flags.allowDataLoss
-			given := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
-			if flags.all && !flags.finish {
-				return task.Usage(errors.New("--all requires --finish"))
-			}
-			ending := flags.undo || flags.finish
-			offline := request.Copy || request.BinDir != ""
-			hasUpgradeOptions := offline || request.Check || given("to", "max-pause")
-			switch {
-			case ending && hasUpgradeOptions, flags.undo && flags.allowDataLoss:
-				return task.Usage(errors.New("--undo and --finish cannot be combined with other upgrade options"))
-			case ending:
-				return endReplacement(cmd.Context(), a, flags, true)
-			case given("to") && offline:
-				return task.Usage(errors.New("--to cannot be combined with --copy or --bin-dir, which are for an offline upgrade"))
-			case given("to") && (order.To <= 0 || flags.maxPause <= 0):
-				return task.Usage(errors.New("--to and --max-pause must be positive, as in --to 18 --max-pause 45s"))
-			case given("to"):
-				order.AllowDataLoss = request.AllowDataLoss
-				order.AllowSingleCopy = flags.allowSingleCopy
-				order.MaxPause = record.Duration(flags.maxPause)
-				order.By = a.by()
-				return runOnlineUpgrade(cmd.Context(), a, flags, order, request.Check)
-			case given("max-pause"):
-				return task.Usage(errors.New("--max-pause requires --to"))
-			}
-			return runUpgrade(cmd.Context(), a, flags, request)
-		}),
 	}
 	flags.add(cmd, "the upgrade")
 	cmd.Flags().IntVar(&order.To, "to", 0, "upgrade the running cluster to this major `VERSION`")
@@ -79,7 +50,35 @@ node, and run --undo on the replica that pghad list names.`,
 	cmd.Flags().BoolVar(&request.Check, "check", false, "only rehearse the upgrade, on a temporary copy of the schema")
 	cmd.Flags().BoolVar(&request.Copy, "copy", false, "in an offline upgrade, copy the data files instead of linking them; slower, but this node's old data stays usable")
 	cmd.Flags().BoolVar(&flags.allowDataLoss, "allow-data-loss", false, "discard changes that the consumers of logical slots have not read; with --finish, delete WAL that was never archived")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
+		request.AllowDataLoss = flags.allowDataLoss
+		given := func(names ...string) bool { return slices.ContainsFunc(names, cmd.Flags().Changed) }
+		if flags.all && !flags.finish {
+			return nil, task.Usage(errors.New("--all requires --finish"))
+		}
+		ending := flags.undo || flags.finish
+		offline := request.Copy || request.BinDir != ""
+		hasUpgradeOptions := offline || request.Check || given("to", "max-pause")
+		switch {
+		case ending && hasUpgradeOptions, flags.undo && flags.allowDataLoss:
+			return nil, task.Usage(errors.New("--undo and --finish cannot be combined with other upgrade options"))
+		case ending:
+			return endReplacement(ctx, a, flags, true)
+		case given("to") && offline:
+			return nil, task.Usage(errors.New("--to cannot be combined with --copy or --bin-dir, which are for an offline upgrade"))
+		case given("to") && (order.To <= 0 || flags.maxPause <= 0):
+			return nil, task.Usage(errors.New("--to and --max-pause must be positive, as in --to 18 --max-pause 45s"))
+		case given("to"):
+			order.AllowDataLoss = request.AllowDataLoss
+			order.AllowSingleCopy = flags.allowSingleCopy
+			order.MaxPause = record.Duration(flags.maxPause)
+			order.By = a.by()
+			return resultOf(!request.Check, runOnlineUpgrade(ctx, a, flags, order, request.Check))
+		case given("max-pause"):
+			return nil, task.Usage(errors.New("--max-pause requires --to"))
+		}
+		return resultOf(!request.Check, runUpgrade(ctx, a, flags, request))
+	})
 }
 
 func runOnlineUpgrade(ctx context.Context, a *app, flags replaceFlags, order replace.UpgradeOrder, check bool) error {
@@ -108,7 +107,7 @@ func runUpgrade(ctx context.Context, a *app, flags replaceFlags, r replace.Upgra
 	return a.replaceData(ctx, flags, log, func(cfg *config.Config, options replace.Replacing) error {
 		r.Replacing = options
 		report, err := replace.Upgrade(ctx, cfg, r)
-		return errors.Join(err, a.print(upgradeResult(r, report, err)))
+		return errors.Join(err, a.printEarly(upgradeResult(r, report, err)))
 	})
 }
 

@@ -66,6 +66,8 @@ type settings struct {
 	state     record.ConfigState
 	waiting   *attempt // a change that must be retried
 	postponed bool     // a rejected record waits for the server to run
+	// saveFailed is true if the last call of saveForBackups has failed.
+	saveFailed bool
 	// certificate is the one that all components have loaded. Publishing it revokes its predecessors.
 	certificate *record.NodeCertificate
 
@@ -147,6 +149,7 @@ func (s *settings) run(ctx context.Context, hangups <-chan struct{}) {
 			call()
 		case <-timer.C:
 			s.checkAlterSystem(ctx)
+			s.saveForBackups(ctx)
 			if s.postponed && s.serverRuns() {
 				s.postponed = false
 				s.recheckRecord()
@@ -390,6 +393,7 @@ func (s *settings) commit(ctx context.Context, next attempt, effective *config.C
 	}
 	// This comes first, so that pghad edit-config --wait finds the warning together with the version.
 	s.checkAlterSystem(ctx)
+	s.saveForBackups(ctx)
 	s.publish("")
 }
 

@@ -26,22 +26,22 @@ type FinishRequest struct {
 }
 
 // Finish requests that every node delete the data that it retains from before an upgrade or restore.
-func Finish(ctx context.Context, s *task.Session, o *operation.Client, request FinishRequest) error {
+func Finish(ctx context.Context, s *task.Session, o *operation.Client, request FinishRequest) (changed bool, _ error) {
 	records, err := awaitReplacement(ctx, s, request.EmbeddedStore)
 	if err != nil {
-		return err
+		return false, err
 	}
 	g := records.Generation.Value
 	// A node deletes all of its retained data at once, including what the other command's --undo needs.
 	if other, found := inspect.UnfinishedByOther(g, request.Command); found && !request.All {
-		return task.Refused(fmt.Errorf("nothing was deleted, because that would include the data from before %s (%s), which is not from pghad %s; "+
+		return false, task.Refused(fmt.Errorf("nothing was deleted, because that would include the data from before %s (%s), which is not from pghad %s; "+
 			"if you no longer need any of the retained data, run pghad %[3]s --finish --all", other.At, other.What, request.Command))
 	}
 	finish := o.FinishGenerationDiscardingWAL
 	if !request.AllowDataLoss {
 		finish = o.FinishGeneration
 		if err := awaitOldWAL(ctx, s); err != nil {
-			return task.Refused(fmt.Errorf("%w; see that node's log for the cause, or add --allow-data-loss to delete the WAL", err))
+			return false, task.Refused(fmt.Errorf("%w; see that node's log for the cause, or add --allow-data-loss to delete the WAL", err))
 		}
 	}
 	if g.Keeps() || request.AllowDataLoss && g.Number > 0 {
@@ -50,23 +50,24 @@ func Finish(ctx context.Context, s *task.Session, o *operation.Client, request F
 			s.Sayf("  %s", line)
 		}
 		if err := s.Confirm(ctx, "This cannot be undone. Delete the data?"); err != nil {
-			return err
+			return false, err
 		}
 	}
 	// The operator has not seen what a later replacement retains.
 	if records, err = s.Records(ctx); err != nil {
-		return err
+		return false, err
 	}
 	if now := records.Generation.Value; now.Nonce != g.Nonce {
-		return task.Refused(fmt.Errorf("the data was replaced in the meantime (%s); nothing was deleted; run the command again", now.What))
+		return false, task.Refused(fmt.Errorf("the data was replaced in the meantime (%s); nothing was deleted; run the command again", now.What))
 	}
 	if err := finish(ctx); err != nil {
-		return s.Explain(ctx, err)
+		return false, s.Explain(ctx, err)
 	}
+	changed = g.Keeps() || g.Void != nil || request.AllowDataLoss && g.Number > 0
 	if g.Void != nil && !g.Keeps() {
-		return s.Print("dismissed the notice of the void data replacement\n")
+		return changed, s.Print("dismissed the notice of the void data replacement\n")
 	}
-	return s.Print("each node deletes its old data in the background; a node that is down does so when it starts\n")
+	return changed, s.Print("each node deletes its old data in the background; a node that is down does so when it starts\n")
 }
 
 // describeDeletion returns a line for each replacement whose previous data --finish deletes.

@@ -165,8 +165,21 @@ func (p *pendingReplacement) apply(ctx context.Context, work journal.Work) (_ jo
 		if reason, void := errors.AsType[journal.VoidError](err); void {
 			return errors.New(string(reason)) // The next check decides.
 		}
+		if err == nil {
+			p.finishNewCluster(ctx, work)
+		}
 		return err
 	})
+}
+
+// finishNewCluster spares the operator --finish if the cluster has never had other data.
+func (p *pendingReplacement) finishNewCluster(ctx context.Context, work journal.Work) {
+	if restore, is := work.Operation.(*journal.Restore); !is || !restore.NewCluster {
+		return
+	}
+	if err := p.operator.FinishGeneration(ctx); err != nil {
+		p.logger.WarnContext(ctx, "could not finish the restore; run pghad restore --finish", "error", err)
+	}
 }
 
 // place puts the new data in place, which can take hours. It checks the records in the meantime,

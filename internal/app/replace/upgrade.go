@@ -288,7 +288,7 @@ func majorConfig(cfg *config.Config) major.Config {
 	p := cfg.Postgres
 	return major.Config{
 		DataDir: p.DataDir, SocketDir: cmp.Or(p.SocketDir, p.StateDir), Port: p.Port, User: p.OSUser, Superuser: p.Superuser,
-		Jobs: runtime.NumCPU(), LogDir: filepath.Join(p.StateDir, "pg_upgrade"),
+		Jobs: runtime.NumCPU(), LogDir: filepath.Join(p.StateDir, "pg_upgrade"), Parameters: p.Parameters,
 	}
 }
 

@@ -24,7 +24,10 @@ const (
 const clockSkew = time.Hour
 
 // authority is the CA that signs the certificates of a cluster's nodes.
-type authority struct{ certs.Pair }
+type authority struct {
+	certs.Pair
+	endorsement string // see endorse; usually empty
+}
 
 // authorityName returns the common name of a cluster's CA. It must not change; see createdByInit.
 func authorityName(cluster string) string { return "cluster " + cluster }
@@ -42,7 +45,7 @@ func newAuthority(cluster string, now time.Time, predecessors ...string) (author
 		NotBefore: now.Add(-clockSkew), NotAfter: now.AddDate(authorityYears, 0, 0),
 		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	})
-	return authority{pair}, err
+	return authority{Pair: pair}, err
 }
 
 // errKeyMismatch indicates that the CA was replaced on another host.
@@ -59,7 +62,7 @@ func readAuthority(trusted, keys string) (authority, error) {
 	for block, rest := pem.Decode([]byte(keys)); block != nil && public != nil; block, rest = pem.Decode(rest) {
 		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes) // An invalid key does not match.
 		if signer, ok := parsed.(crypto.Signer); ok && public.Equal(signer.Public()) {
-			return authority{certs.Pair{Cert: cert, Key: signer}}, nil
+			return authority{Pair: certs.Pair{Cert: cert, Key: signer}}, nil
 		}
 	}
 	return authority{}, errKeyMismatch
@@ -95,7 +98,8 @@ func (a authority) issue(cluster *Cluster, node Node, revoked certs.Revocations,
 	if err != nil {
 		return "", "", err
 	}
-	return encode(pair)
+	certificate, key, err = encode(pair)
+	return certificate + a.endorsement, key, err
 }
 
 func encode(pair certs.Pair) (certificate, key string, err error) {

@@ -1,7 +1,6 @@
 package setup
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -267,7 +266,11 @@ func (c *Cluster) Add(node Node) error {
 
 // database returns the default name of the application database.
 func (c *Cluster) database() string {
-	return cmp.Or(strings.ReplaceAll(c.Name, "-", "_"), "app")
+	name := strings.ReplaceAll(c.Name, "-", "_")
+	if name == "" || reservedName(name) {
+		return "app"
+	}
+	return name
 }
 
 // unreachableMembers returns the other members of the embedded etcd that do not accept connections.

@@ -52,28 +52,30 @@ func refuseExposedStore(ctx context.Context, cluster Cluster, paths map[string]s
 	return nil
 }
 
-// Init creates an empty cluster whose first node is this host. With SSH, a repeated call installs
-// the bundles that an earlier one has left.
-func (in *Installer) Init(ctx context.Context, cluster Cluster, self Node, options Options) error {
-	if !completed(cluster, options) {
+// Init creates a cluster whose first node is this host, and reports whether it has changed anything.
+// With SSH, a repeated call installs the bundles that an earlier one has left.
+func (in *Installer) Init(ctx context.Context, cluster Cluster, self Node, options Options) (changed bool, _ error) {
+	changed = !completed(cluster, options)
+	if changed {
 		if err := in.createFirstNode(ctx, cluster, self, options); err != nil {
-			return err
+			return false, err
 		}
 	} else if !in.SSH {
 		in.Sayf("cluster %s was already created with these arguments; nothing was changed; for another bundle, run pghad bundle NODE", cluster.Name)
-		return nil
+		return false, nil
 	}
 	if in.SSH {
-		return in.joinOthers(ctx, cluster, self)
+		changed = changed || len(in.RemainingJoins(cluster, self)) > 0
+		return changed, in.joinOthers(ctx, cluster, self)
 	}
 	others := cluster.others(self)
 	if err := in.Print(nextSteps(in.Place, in.joins(others, self.Name))); err != nil {
-		return err
+		return true, err
 	}
 	if cluster.Store.Type == config.StoreEmbedded && len(others) > 0 {
-		return nil // Embedded etcd cannot start until the other nodes join.
+		return true, nil // Embedded etcd cannot start until the other nodes join.
 	}
-	return in.awaitCluster(ctx, StartTimeout, cluster, self.Name)
+	return true, in.awaitCluster(ctx, StartTimeout, cluster, self.Name)
 }
 
 // others returns all nodes but one.
@@ -84,19 +86,23 @@ func (c *Cluster) others(self Node) []Node {
 // createFirstNode sets up and starts this node, and writes the bundles of the others.
 func (in *Installer) createFirstNode(ctx context.Context, cluster Cluster, self Node, options Options) error {
 	place := in.Place
-	_, removeFiles, err := New(cluster, options)
+	own, removeFiles, err := writeFirstNode(cluster, self, options)
 	if err != nil {
 		return WithExitCode(err)
 	}
-	removeBundles, err := in.WriteInitialBundles(ctx, cluster.others(self), nil)
+	if options.Source == nil {
+		err = in.prepareEmptyCluster(ctx, cluster, self)
+	} else {
+		err = in.loadSource(ctx, cluster, self, options.Source, options.firstNode(own))
+	}
 	if err != nil {
 		removeFiles()
 		return err
 	}
-	if err := in.prepareFirstNode(ctx, cluster.Store.Type == config.StoreEmbedded); err != nil {
-		removeBundles()
-		removeFiles()
-		return err
+	if options.Source != nil { // The data may have taken hours, so an error from here on keeps it.
+		if _, err := in.WriteInitialBundles(ctx, cluster.others(self), nil); err != nil {
+			return task.Failed(fmt.Errorf("%w; the data is in place, so start pghad, and run pghad bundle for each other node", err))
+		}
 	}
 	in.sayConfigured(self.Name, cluster.Name)
 	in.WarnAboutZones(cluster, cluster.Layout())
@@ -110,6 +116,37 @@ func (in *Installer) createFirstNode(ctx context.Context, cluster Cluster, self 
 		return WithExitCode(err)
 	}
 	return nil
+}
+
+// prepareEmptyCluster writes the bundles, and prepares the first node to run initdb.
+func (in *Installer) prepareEmptyCluster(ctx context.Context, cluster Cluster, self Node) error {
+	removeBundles, err := in.WriteInitialBundles(ctx, cluster.others(self), nil)
+	if err != nil {
+		return err
+	}
+	if err := in.prepareFirstNode(ctx, cluster.Store.Type == config.StoreEmbedded); err != nil {
+		removeBundles()
+		return err
+	}
+	return nil
+}
+
+// loadSource checks the first node, and then gives it its data. The node gets no permit to run initdb.
+func (in *Installer) loadSource(ctx context.Context, cluster Cluster, self Node, source Source, node FirstNode) error {
+	if err := CheckBundlePaths(in.BundleDir, cluster.others(self)); err != nil {
+		return err
+	}
+	cfg, err := config.Load(config.Options{File: in.Place.File})
+	if err != nil {
+		return err
+	}
+	if err := in.prepareNode(ctx, cfg, cluster.Store.Type == config.StoreEmbedded); err != nil {
+		return err
+	}
+	if err := in.occupy(ctx, cfg.Postgres.DataDir, nil); err != nil {
+		return err
+	}
+	return source.Load(ctx, node)
 }
 
 // WriteInitialBundles writes the bundles of a new cluster; see writeBundles. The needs argument is nil

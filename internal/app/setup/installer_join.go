@@ -16,36 +16,43 @@ import (
 )
 
 // Join sets up the node that a bundle describes, or updates it if this host has it already. The
-// timeout limits the wait for the node.
-func (in *Installer) Join(ctx context.Context, bundle Bundle, timeout time.Duration) error {
+// timeout limits the wait for the node. Starting a stopped node counts as a change.
+func (in *Installer) Join(ctx context.Context, bundle Bundle, timeout time.Duration) (changed bool, _ error) {
 	if _, err := os.Lstat(in.Place.File); err != nil {
 		if err := in.prepareHost(ctx, bundle.Needs); err != nil {
-			return err
+			return false, err
 		}
 	}
 	done, err := Join(bundle, in.Place)
 	if err != nil {
-		return WithExitCode(err)
+		return false, WithExitCode(err)
 	}
+	changed = done.changed()
 	if done.New {
 		if err := in.prepareJoinedNode(ctx, bundle); err != nil {
 			done.Undo()
-			return err
+			return false, err
 		}
 		in.sayConfigured(bundle.Node, bundle.Cluster.Name)
 	} else {
 		in.reportUpdate(bundle, done)
-		if finished, err := in.applyUpdate(ctx, bundle, done, timeout); err != nil || finished {
-			return err
+		moves, err := bundle.moves(in.Place)
+		if err != nil {
+			return changed, WithExitCode(err)
+		}
+		changed = changed || moves
+		if finished, err := in.applyUpdate(ctx, bundle, done, moves, timeout); err != nil || finished {
+			return changed, err
 		}
 	}
 	if err := in.StartNode(ctx); err != nil {
-		return err
+		return changed, err
 	}
+	changed = changed || in.Place.Managed(ctx)
 	if bundle.Needs.Converting() { // The first node waits for all others.
-		return nil
+		return changed, nil
 	}
-	return in.awaitCluster(ctx, timeout, bundle.Cluster, bundle.Node)
+	return changed, in.awaitCluster(ctx, timeout, bundle.Cluster, bundle.Node)
 }
 
 // prepareHost checks the host of a new node. During a conversion, it also creates the node's directories.
@@ -109,18 +116,15 @@ func (in *Installer) reportUpdate(bundle Bundle, done Joined) {
 	}
 	if done.Zone != "" {
 		in.Sayf("set zone to %s in %s", done.Zone, in.Place.File)
-	} else if len(done.Installed)+len(done.Added)+len(done.Removed) == 0 {
+	} else if !done.changed() {
 		in.Sayf("node %s of cluster %s is already set up, and the bundle contains nothing newer; nothing was changed", bundle.Node, bundle.Cluster.Name)
 	}
 }
 
 // applyUpdate puts a bundle into effect on an existing node. It returns false if the node must be
 // started.
-func (in *Installer) applyUpdate(ctx context.Context, bundle Bundle, done Joined, timeout time.Duration) (finished bool, err error) {
-	switch moves, err := bundle.moves(in.Place); {
-	case err != nil:
-		return false, WithExitCode(err)
-	case moves:
+func (in *Installer) applyUpdate(ctx context.Context, bundle Bundle, done Joined, moves bool, timeout time.Duration) (finished bool, err error) {
+	if moves {
 		return false, in.moveNode(ctx, bundle)
 	}
 	// Reload even if nothing was changed, because an earlier join may have been interrupted.

@@ -30,7 +30,9 @@ type Issuer struct {
 	shared  Bundle // the content that all complete bundles have in common
 	keys    string // the CA keys; empty unless this is the CA host
 	retired string
-	revoked certs.Revocations
+	// endorsement is the signature of the operator's CA, if init was given one.
+	endorsement string
+	revoked     certs.Revocations
 }
 
 // OpenIssuer reads the files of the local node. On a host without the cluster description, it
@@ -62,7 +64,7 @@ func OpenIssuer(place Place) (*Issuer, error) {
 		return nil, fmt.Errorf("%s: %w; this command requires a node that was created by pghad init or pghad join", place.path(caFile), err)
 	}
 	var plan string
-	contents := map[string]*string{authorityKey: &i.keys, authorityRetired: &i.retired, authorityPlan: &plan}
+	contents := map[string]*string{authorityKey: &i.keys, authorityRetired: &i.retired, authorityEndorsement: &i.endorsement, authorityPlan: &plan}
 	for name, content := range contents {
 		if *content, _, err = place.read(name); err != nil {
 			return nil, err
@@ -168,7 +170,7 @@ func (i *Issuer) signer() (authority, error) {
 	if err != nil {
 		return signer, fmt.Errorf("%s: %w; if the CA was replaced, run this command on the host that replaced it", path, err)
 	}
-	return signer, nil
+	return signer.endorsedBy(i.endorsement), nil
 }
 
 // Bundles returns a complete bundle with a new certificate for each of the given nodes of

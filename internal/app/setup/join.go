@@ -29,6 +29,11 @@ type Joined struct {
 	Different []string // settings of the bundle that the node lacks or sets differently
 }
 
+// changed reports whether a file was written or removed.
+func (j Joined) changed() bool {
+	return j.New || j.Zone != "" || len(j.Installed)+len(j.Added)+len(j.Removed) > 0
+}
+
 // Join writes a node's files from its bundle. If the node is already set up, Join updates its
 // certificates and passwords, and adds missing backup settings.
 func Join(b Bundle, place Place) (Joined, error) {

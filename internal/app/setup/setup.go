@@ -60,6 +60,8 @@ const (
 	authorityKey     = "authority/ca.key"
 	authorityPlan    = "authority/cluster.json"
 	authorityRetired = "authority/retired.crt" // the CAs that have been replaced
+	// authorityEndorsement has the result of authority.endorse.
+	authorityEndorsement = "authority/endorsement.crt"
 )
 
 // Options holds the inputs of New other than the cluster.
@@ -68,8 +70,14 @@ type Options struct {
 	Database   string            // the application database; the default is the cluster name
 	StoreFiles map[string]string // contents of store-ca.crt, store.crt, store.key and store-password
 	Locale     string
-	Existing   *Existing // nil for an empty cluster
 	Now        time.Time
+
+	// For an empty cluster, both of these are nil.
+	Existing *Existing
+	Source   Source
+
+	Settings    []config.Setting // for all nodes
+	Credentials Credentials
 
 	NoCommitModule bool // turns postgres.protect_commits off
 	TrustedNetwork bool
@@ -89,65 +97,100 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 	if self, err = cluster.Self(); err != nil {
 		return self, nil, err
 	}
+	_, undo, err = writeFirstNode(cluster, self, opts)
+	return self, undo, err
+}
+
+// writeFirstNode implements New, and also returns the content of the node's files.
+func writeFirstNode(cluster Cluster, self Node, opts Options) (own Bundle, undo func(), err error) {
 	if err := cluster.complete(self); err != nil {
-		return self, nil, err
+		return own, nil, err
 	}
-	database := cmp.Or(opts.Database, cluster.database())
-	if opts.Database == "" && reservedName(database) {
-		database = "app"
-	}
-	if reservedName(database) {
-		return self, nil, fmt.Errorf("invalid database name %q: the name is reserved or longer than 63 bytes; choose another name with --database", database)
+	own = Bundle{Cluster: cluster, Node: self.Name, Sized: opts.Existing == nil}
+	if own.Settings, err = opts.initialSettings(cluster); err != nil {
+		return own, nil, err
 	}
 	signer, err := newAuthority(cluster.Name, opts.Now)
 	if err != nil {
-		return self, nil, err
+		return own, nil, err
 	}
 	trusted, key, err := encode(signer.Pair)
 	if err != nil {
-		return self, nil, err
-	}
-	files := map[string]string{
-		caFile:              trusted,
-		replicationPassword: password(),
-		apiPassword:         password(),
-		databasePassword:    password(),
-	}
-	maps.Copy(files, opts.StoreFiles)
-	if files[certFile], files[keyFile], err = signer.issue(&cluster, self, certs.Revocations{}, opts.Now); err != nil {
-		return self, nil, err
+		return own, nil, err
 	}
 	plan, err := opts.Place.planFile(cluster)
 	if err != nil {
-		return self, nil, err
+		return own, nil, err
 	}
-	own := Bundle{Cluster: cluster, Node: self.Name, Files: files, Sized: true, Settings: []config.Setting{
-		{Key: "initdb.database", Value: database}, {Key: "initdb.locale", Value: cmp.Or(opts.Locale, conf.DefaultLocale)},
-	}}
+	private := []fileSpec{opts.Place.authorityFile(authorityKey, key), plan}
+	given := opts.Credentials
+	if given.CACert != "" {
+		if signer.endorsement, err = signer.endorse(given.CACert, given.CAKey, opts.Now); err != nil {
+			return own, nil, err
+		}
+		private = append(private, opts.Place.authorityFile(authorityEndorsement, signer.endorsement))
+	}
+	own.Files = map[string]string{
+		caFile:              trusted,
+		replicationPassword: cmp.Or(given.ReplicationPassword, password()),
+		apiPassword:         cmp.Or(given.APIPassword, password()),
+	}
+	// In existing data, the application's role already has a password.
+	if given.DatabasePassword != "" || opts.Existing == nil && opts.Source == nil {
+		own.Files[databasePassword] = cmp.Or(given.DatabasePassword, password())
+	}
+	maps.Copy(own.Files, opts.StoreFiles)
+	if own.Files[certFile], own.Files[keyFile], err = signer.issue(&cluster, self, certs.Revocations{}, opts.Now); err != nil {
+		return own, nil, err
+	}
 	if existing := opts.Existing; existing != nil {
 		own.existing = *existing
-		own.Settings = slices.Clone(existing.Settings)
-		own.Sized = false
-		delete(files, databasePassword)
 		if existing.ServerCA != "" {
-			files[serverCAFile] = existing.ServerCA
+			own.Files[serverCAFile] = existing.ServerCA
 		}
 	}
-	if opts.NoCommitModule {
-		own.Settings = append(own.Settings, config.Setting{Key: "postgres.protect_commits", Value: "false"})
-	}
-	if opts.TrustedNetwork {
-		own.Settings = append(own.Settings, config.Setting{Key: "trusted_network", Value: "true"})
-	}
-	specs, err := opts.Place.files(own, true)
+	specs, err := opts.Place.files(own, opts.Source == nil)
 	if err != nil {
-		return self, nil, err
+		return own, nil, err
 	}
 	if err := opts.Place.checkUnused(cluster.Name, time.Time{}); err != nil && opts.Existing == nil { // See CheckConvertible.
-		return self, nil, err
+		return own, nil, err
 	}
-	undo, err = opts.Place.create(slices.Insert(specs, len(specs)-1, opts.Place.authorityFile(authorityKey, key), plan))
-	return self, undo, err
+	undo, err = opts.Place.create(slices.Insert(specs, len(specs)-1, private...))
+	return own, undo, err
+}
+
+// initialSettings returns the settings that the first node's file has in addition to the template.
+func (o Options) initialSettings(cluster Cluster) ([]config.Setting, error) {
+	if reservedName(o.Database) {
+		return nil, fmt.Errorf("invalid database name %q: the name is reserved or longer than 63 bytes; choose another name with --database", o.Database)
+	}
+	switch {
+	case o.Existing != nil:
+		return config.Override(o.Existing.Settings, o.givenSettings()), nil
+	case o.Source != nil: // If the command is killed and the agent is started, the rules are still unknown.
+		return config.Override([]config.Setting{{Key: "postgres.hba"}}, o.Source.Settings(o.givenSettings())), nil
+	}
+	defaults := []config.Setting{
+		{Key: "initdb.database", Value: cluster.database()},
+		{Key: "initdb.locale", Value: cmp.Or(o.Locale, conf.DefaultLocale)},
+	}
+	return config.Override(defaults, o.givenSettings()), nil
+}
+
+// givenSettings returns the settings that the operator has chosen, in a file or with flags.
+func (o Options) givenSettings() []config.Setting {
+	var flags []config.Setting
+	if o.Database != "" {
+		flags = append(flags, config.Setting{Key: "initdb.database", Value: o.Database})
+	}
+	if o.NoCommitModule {
+		flags = append(flags, config.Setting{Key: "postgres.protect_commits", Value: "false"})
+	}
+	if o.TrustedNetwork {
+		flags = append(flags, config.Setting{Key: "trusted_network", Value: "true"})
+	}
+	return config.Override(o.Settings, flags)
 }
 
 // reservedName reports whether name cannot be used for both a database and a role.

@@ -217,7 +217,7 @@ func TestReservedNames(t *testing.T) {
 	for _, name := range []string{"public", "pg-cluster", "postgres"} {
 		here, cluster := place(t), clusterOf(t, three, "embedded")
 		cluster.Name = name
-		_, _, err := New(cluster, Options{Place: here, Database: cluster.database(), Now: time.Now()})
+		_, _, err := New(cluster, Options{Place: here, Database: strings.ReplaceAll(name, "-", "_"), Now: time.Now()})
 		require.ErrorContains(t, err, "invalid database name")
 		_, _, err = New(cluster, Options{Place: here, Now: time.Now()})
 		require.NoError(t, err)

@@ -279,7 +279,7 @@ func (c *Files) hba(gateOpen bool) string {
 		b.WriteString("\n# Client access is closed: all other connections are rejected.\n")
 		return b.String()
 	}
-	b.WriteString("\n# Clients.\n")
+	b.WriteString(clientsMark)
 	// In Database, the replication role can read every file of the server. That must take no less than a
 	// base backup does.
 	database := pgquote.Identifier(c.Database)
@@ -306,6 +306,9 @@ func (c *Files) hba(gateOpen bool) string {
 	}
 	return b.String()
 }
+
+// clientsMark precedes the user's rules. Backups are searched for this exact text, so it must not change.
+const clientsMark = "\n# Clients.\n"
 
 // terminated adds a line break to an entry of the user. After a backslash, even in a comment, PostgreSQL
 // would join the next rule to the entry, and thus ignore that rule.

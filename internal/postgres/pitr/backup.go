@@ -49,7 +49,17 @@ type Backup struct {
 	// little memory. Review is then called while the recovered data is
 	// open for reading on the controller's socket. Its error fails the restore.
 	Review func() error `json:"-"`
+	// CopyOnly makes Restore return ErrCopied before recovery. A later call for the same backup and
+	// target recovers that copy.
+	CopyOnly bool `json:"-"`
+	// Growing is true if a cluster may archive further WAL while recovery runs to the end of the archive.
+	Growing bool `json:"-"`
+	// Recovered, if set, receives the time of the last replayed commit, which is zero if there was none.
+	Recovered func(lastCommit time.Time) `json:"-"`
 }
+
+// ErrCopied is the result of a successful restore with Backup.CopyOnly.
+var ErrCopied = errors.New("the backup was copied but not recovered")
 
 // Normalize validates the target and the timeline, and returns b with Value in a form that both
 // PostgreSQL and backup tools accept. A time must include its zone, as an offset, as UTC or Z, or as

@@ -298,3 +298,11 @@ func (a *Archive) ContinuesAfter(timeline pg.Timeline, end pg.LSN) (pg.LSN, erro
 	}
 	return 0, nil
 }
+
+// HasRecordAt reports whether the archive now has a complete record at a position on a timeline. It
+// requests files again that were missing before.
+func (a *Archive) HasRecordAt(timeline pg.Timeline, at pg.LSN) (bool, error) {
+	clear(a.missing)
+	_, found, err := a.reader(a.paths[timeline]).read(uint64(at))
+	return found, err
+}

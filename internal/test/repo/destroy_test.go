@@ -33,6 +33,7 @@ var unchecked = map[string]struct{ calls, reason string }{
 	"internal/app/replace/journal": {"DeleteTablespaceVersion:1 DeleteUnused:1 RemoveAll:3 Rename:2 SetAside:2 SetAsidePrimary:1 Shelve:1 TakeBack:1 Undo:1", "the empty cluster of a killed upgrade --check; one rename moves a single file; the SetAside and Delete of a witness; Proceed requires the work file that Start writes after the check; putBack and Void call mayAbandon, which has the check, before a rollback"},
 	"internal/app/daemon":          {"Rename:1", "a log file"},
 	"internal/app/replace":         {"DeleteUnused:1 RemoveAll:6", "the scratch directory of pg_upgrade --check; the unused copy of an online restore"},
+	"internal/app/recovery":        {"DeleteUnused:1 RemoveAll:4", "the socket directory and the scratch copy of pghad open"},
 	"internal/app/embedded":        {"RemoveAll:5 Rename:3", "the files of the embedded etcd"},
 	"internal/app/setup":           {"RemoveAll:1 Rename:3 Undo:1", "pghad reset renames the directories of a stopped node, and a conversion one without tables; the scratch directory of a rehearsal; a single configuration file; the configuration files that a failed join has just written"},
 	"internal/app/convert":         {"Rename:1", "the hold file"},

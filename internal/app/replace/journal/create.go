@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
@@ -34,11 +35,19 @@ func (n *Node) MayCreate(now stored.Cluster, w Work) bool {
 func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w Work) error {
 	r := w.Replacement
 	nonce := rand.Text()
+	settings := record.Config{Format: stored.Format, Version: 1, Nonce: nonce, Changed: time.Now().UTC(), By: r.By}
+	if restore, is := w.Operation.(*Restore); is {
+		settings.Values = restore.Config
+	}
+	cfg, err := withRecord(n.cfg, settings)
+	if err != nil {
+		return err
+	}
 	recorded := stored.Quorum{
 		Format:  stored.Format,
 		Version: 1,
 		Nonce:   nonce,
-		Mode:    quorum.Mode(n.cfg.Mode), Primary: r.Member, AwaitReplica: true,
+		Mode:    quorum.Mode(cfg.Mode), Primary: r.Member, AwaitReplica: true,
 	}
 	state := stored.FailoverState{
 		Format: stored.Format, ID: 1, Nonce: nonce, Phase: stored.PhaseTaken, Manager: r.Member.Node,
@@ -61,8 +70,11 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 	for _, op := range txn.Then {
 		txn.If = append(txn.If, dcs.Guard{Key: op.Key, Absent: true})
 	}
+	if len(settings.Values) > 0 {
+		txn.Then = append(txn.Then, dcs.Op{Key: keys.Config(), Value: stored.Encode(settings)})
+	}
 	// The consumers of the lost cluster must not continue from new slots.
-	if names := n.logicalSlots(); len(names) > 0 {
+	if names := logicalSlots(cfg); len(names) > 0 {
 		status := stored.Status{Format: stored.Format, CreatedSlots: names}
 		txn.Then = append(txn.Then, dcs.Op{Key: keys.Status(), Value: stored.Encode(status)})
 	}
@@ -75,10 +87,22 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 	return nil
 }
 
+// withRecord returns a node's configuration with a cluster-wide one, unless that is empty.
+func withRecord(cfg *config.Config, settings record.Config) (*config.Config, error) {
+	if len(settings.Values) == 0 {
+		return cfg, nil
+	}
+	decoded, err := config.DecodeRecord(settings)
+	if err != nil {
+		return nil, err
+	}
+	return cfg.WithRecord(decoded)
+}
+
 // logicalSlots returns the names of the configured logical slots.
-func (n *Node) logicalSlots() []string {
+func logicalSlots(cfg *config.Config) []string {
 	var names []string
-	for name, definition := range n.cfg.Postgres.Slots {
+	for name, definition := range cfg.Postgres.Slots {
 		if slot, err := pg.ParseSlot(name, definition); err == nil && slot.Logical() {
 			names = append(names, name)
 		}

@@ -105,6 +105,12 @@ func New(cfg *config.Config, logger *slog.Logger, open func(major int) (Server, 
 	return &Node{cfg: cfg, data: keeper, keeper: keeper, logger: logger, open: open}, nil
 }
 
+// Reconfigure replaces the arguments of New. The node's directories must be the same.
+func (n *Node) Reconfigure(cfg *config.Config, open func(major int) (Server, error)) {
+	n.cfg = cfg
+	n.open = open
+}
+
 // Lock locks the node until Close. It fails with ErrBusy instead of waiting.
 func (n *Node) Lock() error {
 	if err := os.MkdirAll(n.cfg.Postgres.StateDir, 0o755); err != nil { //nolint:gosec // PostgreSQL's user must be able to traverse it

@@ -2,6 +2,7 @@ package journal
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -47,6 +48,10 @@ type Restore struct {
 	Backup pitr.Backup `json:"backup"`
 	// Empty is true if the node had no data to retire.
 	Empty bool `json:"empty,omitempty"`
+	// NewCluster is true if no node has earlier data. Config then has the values of the cluster-wide
+	// configuration.
+	NewCluster bool                       `json:"new_cluster,omitempty"`
+	Config     map[string]json.RawMessage `json:"config,omitempty"`
 }
 
 // Command implements Operation.

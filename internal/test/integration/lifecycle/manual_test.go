@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,10 +50,10 @@ var manualParts = []struct {
 	{"pgbackrest", (*operator).followPgBackRest, []string{"backup.md: Backups with pgBackRest", "restore.md: Point-in-time recovery", "restore.md: Offline restores and undo"}},
 	{"salvage", (*operator).followSalvage, nil},
 	{"basebackup", (*operator).followBaseBackup, []string{
-		"backup.md: Backups with pg_basebackup", "restore.md: Disaster recovery", "install.md: Deleting a cluster from the store",
+		"backup.md: Backups with pg_basebackup", "backup.md: Testing a backup", "install.md: Deleting a cluster from the store",
 		"CHANGELOG.md: Gaps in the archive",
 	}},
-	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "restore.md: Recovery without the configuration"}},
+	{"disaster", (*operator).followDisaster, []string{"backup.md: Turning on archiving", "restore.md: Disaster recovery"}},
 	{"upgrade", (*operator).followUpgrades, []string{
 		"upgrade.md: Minor version upgrades", "upgrade.md: Offline upgrades",
 		"upgrade.md: Operating system upgrades",
@@ -372,10 +373,7 @@ func (o *operator) followMajorityLoss() {
 	})
 	o.run(db2, "pghad list")
 	o.run(db2, "systemctl stop")
-	o.run(db2, "standby.signal")
-	o.run(db2, "pg_ctl start")
-	o.run(db2, "pg_dump", "TABLE", "ledger")
-	o.run(db2, "pg_ctl stop")
+	o.run(db2, "pghad open", "TABLE", "ledger")
 	o.contains(o.must(db2, "cat", "/home/admin/rows.sql"), "\n-7\n")
 	o.runOn(lost, "pghad reset")
 	for _, n := range lost { // An earlier removal would have kept them from registering as strays.
@@ -427,47 +425,53 @@ func (o *operator) connectRepository(repo *node) {
 }
 
 // followDisaster backs up two database servers and a witness while the replica is down, loses all
-// hosts, and recovers on new ones from the repository alone.
+// hosts, and recovers on new ones with new addresses, from the repository alone.
 func (o *operator) followDisaster() {
 	var db1, db2, w *node
-	create := func() {
+	repo := o.createClusterWithPgBackRest(func() (_, _, _ *node) {
 		db1, db2, w = o.installHost("db1", 11), o.installHost("db2", 12), o.installHost("w", 13)
 		w.witness, o.nodes, o.authority = true, []*node{db1, db2, w}, db1
 		o.installBundles(db1, o.in("witnesses.md: Creating a cluster with a witness").run(db1, "pghad init", " --ssh", ""))
 		o.awaitHealthy()
-	}
-	repo := o.createClusterWithPgBackRest(func() (_, _, _ *node) {
-		create()
 		o.verifyPrivileges()
 		o.sql(db1, "CREATE TABLE ledger (id int PRIMARY KEY); ALTER TABLE ledger OWNER TO orders")
 		o.startClient()
 		return db1, db2, w
 	})
+	o.must(db1, "pghad", "edit-config", "--yes", "--wait", "--set", "postgres.parameters.work_mem=16MB",
+		"--set", "postgres.hba=hostssl all postgres all cert\nhostssl orders orders 10.0.0.0/24 scram-sha-256")
 	o.survive(db2)
 	o.in("backup.md: Backups with pgBackRest").backUpOn(repo, "orders backup")
 	o.awaitWrite()
 	archived := o.client.snapshot()
 	o.pghad(db1, "check --archive")
+	before := o.restorableSettings(db1)
+	password := o.secret(db1, "database-password") // The application knows it.
 	o.destroy(db1, w)
 	o.client.mayLoseSince(archived)
 
-	create()
+	db1 = o.installHost("db1", 21)
+	o.nodes, o.authority = []*node{db1, o.installHost("db2", 22), o.installHost("db3", 23)}, db1
 	o.connectRepository(repo)
-	o = o.in("restore.md: Disaster recovery")
-	o.runOn(o.primaryLast(), "systemctl stop")
-	o.addArchiving(o.sections["backup.md: Backups with pgBackRest"].files[2])
-	o.run(db1, "--latest")
-	o.runOn(o.nodes, "systemctl start")
-	o.awaitHealthy()
-	o.run(db1, "--finish")
-	o = o.in("restore.md: Recovery without the configuration")
-	const stale = "does not have the password"
-	o.contains(o.pghad(db2, "check"), stale)
-	o.contains(o.typeLine(db2, "sudo pghad dsn --url"), stale)
-	o.run(db2, "ALTER ROLE")
-	o.equal("orders", o.typeLine(db2, `psql "$(sudo pghad dsn --url --driver libpq)" -Atc 'SELECT user FROM ledger LIMIT 1'`))
+	settings := o.sections["backup.md: Backups with pgBackRest"].files[2]
+	o.must(db1, "sh", "-ec", `printf %s "$0" >/home/admin/backup.yaml; printf %s "$1" >/home/admin/password`, settings, password)
+	began := time.Now()
+	o.in("restore.md: Disaster recovery").run(db1, "db3=10.0.0.23", "--ssh", "--database-password password --ssh")
+	o.t.Logf("recovered in %.0f s", time.Since(began).Seconds())
 	o.verifyLedger()
+	o.equal(before, o.restorableSettings(o.primary()))
 	o.pghad(o.primary(), "check --archive")
+}
+
+// restorableSettings returns a primary's parameters, access rules and cluster-wide configuration, except
+// for the parameters that describe its host or its current role.
+func (o *operator) restorableSettings(primary *node) string {
+	return strings.Join([]string{
+		o.sql(primary, `SELECT name || '=' || setting FROM pg_settings WHERE name NOT IN ('listen_addresses', 'pghad.revision',
+			'synchronous_standby_names', 'ssl_ca_file', 'ssl_cert_file', 'wal_init_zero', 'wal_recycle') ORDER BY name`),
+		o.sql(primary, "SELECT (type, database, user_name, address, netmask, auth_method, options)::text FROM pg_hba_file_rules ORDER BY line_number"),
+		regexp.MustCompile(`(?m)^#.*`).ReplaceAllString(o.pghad(primary, "show-config --record"), ""),
+	}, "\n")
 }
 
 // backUpOn runs a backup command on the repository host.
@@ -533,7 +537,7 @@ func (o *operator) restoreToTime() {
 }
 
 func (o *operator) followBaseBackup() {
-	db1, db2, db3 := o.createCluster()
+	db1, db2, _ := o.createCluster()
 	o = o.in("backup.md: Backups with pg_basebackup")
 	o.run(db1, "install -d")
 	o.enableArchiving(o.sections[o.title].files[0])
@@ -543,37 +547,7 @@ func (o *operator) followBaseBackup() {
 	o.awaitHealthy()
 	o.run(db1, "pg_basebackup")
 	o.in("CHANGELOG.md: Gaps in the archive").run(o.primary(), "check --archive")
-	o.testBackup("cp -a")
-	o.destroy(db3)
-	o.enroll(o.installHost("db3", 23)) // The configuration files now list different members.
-	o.verifyLedger()
-
-	archived := o.client.snapshot()
-	o.verifyArchiving()
-	old, saved := o.nodes, o.t.TempDir()
-	for _, n := range old {
-		o.check(shell(o.t.Context(), `mkdir "$2"; cp -a "$1/pghad" "$1/pghad.yaml" "$2"`, n.path("/etc"), saved+"/"+n.name))
-	}
-	o.destroy(old...)
-	o.client.mayLoseSince(archived)
-	o = o.in("restore.md: Disaster recovery")
-	for i, lost := range old {
-		n := o.installHost(lost.name, []int{11, 12, 23}[i])
-		o.check(shell(o.t.Context(), `cp -a "$1"/* "$2"`, saved+"/"+n.name, n.path("/etc")))
-		o.in("manual-setup.md: Preparing a host").run(n, "systemctl disable")
-		o.run(n, "systemctl enable")
-		o.nodes = append(o.nodes, n)
-	}
-	db1 = o.nodes[0]
-	o.runOn(o.nodes, "systemctl stop")
-	o.run(db1, "--latest")
-	o.runOn(o.nodes, "systemctl start")
-	o.run(db1, "store repair")
-	o.verifyLedger()
-	o.run(o.pick(), "--finish")
-	o.run(db1, "show-config")
-	o.run(db1, "edit-config")
-	o.awaitNoOldData()
+	o.testBackup()
 
 	o.stop(o.primaryLast()...)
 	o.in("install.md: Deleting a cluster from the store").runOn(o.nodes, "pghad forget")

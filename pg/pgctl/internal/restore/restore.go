@@ -170,7 +170,7 @@ func (r *Restore) Recover(ctx context.Context, state conf.State) error {
 			"check that the restore command works reliably, and retry")
 	}
 	if r.Backup.Target == "" {
-		switch next, err := archive.ContinuesAfter(timeline, end.position.LSN); {
+		switch next, err := r.findGap(archive, timeline, end.position.LSN); {
 		case err != nil:
 			return err
 		case next != 0:
@@ -182,7 +182,24 @@ func (r *Restore) Recover(ctx context.Context, state conf.State) error {
 		"last_commit", cmp.Or(end.lastCommit, "none"), "new_timeline", uint32(end.newTimeline))
 	r.Backup.Reportf("recovery stopped at LSN %s on timeline %d (%s); last replayed commit: %s",
 		end.position.LSN, end.position.Timeline, end.reason, cmp.Or(end.lastCommit, "none"))
+	if r.Backup.Recovered != nil {
+		lastCommit, _ := time.Parse("2006-01-02 15:04:05Z07", end.lastCommit) // zero if there was none
+		r.Backup.Recovered(lastCommit)
+	}
 	return nil
+}
+
+// findGap returns the position at which the archive continues after the end of recovery, or zero.
+func (r *Restore) findGap(archive *wal.Archive, timeline pg.Timeline, end pg.LSN) (pg.LSN, error) {
+	next, err := archive.ContinuesAfter(timeline, end)
+	if err != nil || next == 0 || !r.Backup.Growing {
+		return next, err
+	}
+	// The very next record is readable only if it was archived after recovery had requested it.
+	if grown, err := archive.HasRecordAt(timeline, end); err != nil || grown {
+		return 0, err
+	}
+	return next, nil
 }
 
 // occupyTimelines writes a history file for each ID from the target timeline to the newest one in the
