@@ -112,6 +112,7 @@ postgres:
   #protect_commits: true      # keeps a canceled commit waiting until it is replicated
   #warm_replicas: false       # true makes the replicas load the primary's buffers
   #analyze_after_promotion: true # false leaves the statistics of a new primary to autovacuum
+  #restart_after_update: true # false leaves the restart after a package update to you
   #member_slots_ttl: 168h     # by default, the slot of a departed node is kept indefinitely
   #slots:                     # permanent replication slots
     #barman: physical

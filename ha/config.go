@@ -127,6 +127,9 @@ type Settings struct {
 	// ManualFailover keeps the cluster from replacing its primary until an operator requests that
 	// with a switchover or admin.Operator.OpenElection. It applies while any running node sets it.
 	ManualFailover bool
+	// ManualRestart keeps the node from restarting a server whose new sessions fail because its binaries
+	// were replaced. See pg.Fitness.RestartHelps.
+	ManualRestart bool
 	// Relaxed applies while this node is the primary. See [NodeConfig].
 	Relaxed bool
 	// Priority and NoFailover apply to this node's future votes.

@@ -70,8 +70,8 @@ func (n *Node) collectFitness(ctx context.Context, v observation) {
 	before := n.fitnessRecord()
 	f.evidence.Complete(n.fitnessView(v), result.found)
 	after := n.fitnessRecord()
-	was := cmp.Or(before.ConfigProblem, before.DatabaseProblem, before.CollationProblem)
-	is := cmp.Or(after.ConfigProblem, after.DatabaseProblem, after.CollationProblem)
+	was := cmp.Or(before.ConfigProblem, before.LoadProblem, before.DatabaseProblem, before.CollationProblem)
+	is := cmp.Or(after.ConfigProblem, after.LoadProblem, after.DatabaseProblem, after.CollationProblem)
 	switch {
 	case is != "" && was == "":
 		n.cfg.Logger.WarnContext(ctx, "this node is unfit to be the primary", "reason", is)

@@ -99,12 +99,13 @@ func (n *Node) closeRequests() {
 	n.schedules.close()
 }
 
-// nextRequest updates the scheduled restart and returns the pending operator request, or nil.
-func (n *Node) nextRequest(ctx context.Context) *operatorRequest {
+// nextRequest queues the restarts that are due, and returns the pending request, or nil.
+func (n *Node) nextRequest(ctx context.Context, v observation, plan role.Plan) *operatorRequest {
 	if planned := n.schedules.now(); planned != nil {
 		n.schedules.end(planned, n.schedule(*planned.schedule))
 	}
 	n.restartWhenDue(ctx)
+	n.restartAfterUpdate(ctx, v, plan)
 	return n.requests.now()
 }
 
@@ -132,6 +133,7 @@ func (n *Node) executeRequest(ctx context.Context, req *operatorRequest, view re
 			view.Draining = !req.drain.Step(ctx, n.drainConfig())
 			continue
 		case requests.Stop:
+			n.afterUpdate.NoteStop(view.Server)
 			return true, "", n.stopForRestart(ctx, view.Server.Role)
 		case requests.Copy:
 			if n.requests.begin(req) {
@@ -260,6 +262,17 @@ func (n *Node) restartWhenDue(ctx context.Context) {
 	conditions := requests.Request{Role: scheduled.Role, OlderThan: scheduled.OlderThan, Pending: scheduled.Pending}
 	if err := n.requests.put(&operatorRequest{Request: conditions}); err == nil {
 		n.cfg.Logger.InfoContext(ctx, "scheduled restart is due", "at", scheduled.At)
+	}
+}
+
+// restartAfterUpdate queues a restart if that repairs a server whose binaries were replaced.
+func (n *Node) restartAfterUpdate(ctx context.Context, v observation, plan role.Plan) {
+	if n.settings.ManualRestart || !n.fitness.evidence.RestartHelps(v.server) || n.requests.now() != nil {
+		return
+	}
+	request, isDue := n.afterUpdate.Next(n.cfg.Name, v.records, n.requestView(v, plan))
+	if isDue && n.requests.put(&operatorRequest{Request: request}) == nil {
+		n.cfg.Logger.WarnContext(ctx, "restarting PostgreSQL after an update of its binaries", "reason", n.fitnessRecord().LoadProblem)
 	}
 }
 

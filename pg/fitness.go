@@ -4,6 +4,12 @@ package pg
 type Fitness struct {
 	// ConfigProblem describes why the server could not reload, restart or admit clients, or is "".
 	ConfigProblem string
+	// LoadProblem describes a library that new sessions cannot load because the server's binaries were
+	// replaced while it runs, or is "".
+	LoadProblem string
+	// RestartHelps is true if a restart is known to end LoadProblem: the files have stopped changing,
+	// and the new binaries start and load the library.
+	RestartHelps bool
 	// Unopened has the error of each database whose most recent test failed.
 	Unopened map[string]string
 	// Miscollated lists the databases whose indexes were built with another version of their collation

@@ -24,7 +24,9 @@ func Unfit(now stored.Cluster, node string) string {
 	case info.NoRoom && !info.Witness:
 		return "its disk is full"
 	}
-	return cmp.Or(info.Fitness.ConfigProblem, info.Fitness.DatabaseProblem, info.Fitness.CollationProblem, replicationProblem(now, node), archiveProblem(now, node))
+	found := info.Fitness
+	return cmp.Or(found.ConfigProblem, found.LoadProblem, found.DatabaseProblem, found.CollationProblem,
+		replicationProblem(now, node), archiveProblem(now, node))
 }
 
 // archiveProblem returns a reason if a replica could not archive WAL after a promotion, or "". A problem
@@ -93,6 +95,11 @@ func (r Reading) checkLeaderFitness(h *Health, leader string, available map[stri
 	if problem := info.Fitness.ConfigProblem; problem != "" {
 		warnf(h, warn.Unfit, "leader %s may not survive a reload or restart: %s", leader, problem)
 	}
+	if problem := info.Fitness.LoadProblem; problem != "" {
+		warnf(h, warn.Unfit, "leader %s is faulty: %s; run pghad restart --pending", leader, problem)
+		h.Tolerated = 0
+		return
+	}
 	if problem := info.Fitness.DatabaseProblem; problem != "" {
 		warnf(h, warn.Unfit, "leader %s is faulty: %s; repair it, or run pghad switchover", leader, problem)
 		h.Tolerated = 0
@@ -105,6 +112,20 @@ func (r Reading) checkLeaderFitness(h *Health, leader string, available map[stri
 				return
 			}
 		}
+	}
+}
+
+// checkBinaries warns about the servers that run other code than is installed.
+func (r Reading) checkBinaries(h *Health) {
+	var nodes []string
+	for _, node := range r.Members {
+		if slices.Contains(node.Value.Pending, stored.PendingBinaries) {
+			nodes = append(nodes, node.Name)
+		}
+	}
+	if len(nodes) > 0 {
+		warnf(h, warn.ReplacedBinaries, "the program or libraries of PostgreSQL were replaced while it runs on %s; run pghad restart --pending",
+			strings.Join(nodes, ", "))
 	}
 }
 

@@ -62,6 +62,7 @@ func (r Reading) Health() Health {
 	}
 	r.checkNextStart(&h, leader, available)
 	r.checkLeaderFitness(&h, leader, available)
+	r.checkBinaries(&h)
 	r.checkWitness(&h, streaming, leader != "")
 	if r.Store != nil {
 		h.Tolerated = min(h.Tolerated, r.storeTolerance(&h))

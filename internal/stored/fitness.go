@@ -7,6 +7,8 @@ type Fitness struct {
 	Recent bool `json:"recent,omitempty"`
 	// ConfigProblem describes why the server could not reload, restart or admit clients, or is "".
 	ConfigProblem string `json:"config_problem,omitempty"`
+	// LoadProblem is as in pg.Fitness.
+	LoadProblem string `json:"load_problem,omitempty"`
 	// DatabaseProblem describes a database that a replica repeatedly failed to open although the
 	// primary can open it, or is "". On the primary, the roles are reversed.
 	DatabaseProblem string `json:"database_problem,omitempty"`
@@ -25,3 +27,7 @@ type Fitness struct {
 	// hash is "" if pghad overrides the value.
 	Parameters map[string]string `json:"parameters,omitempty"`
 }
+
+// PendingBinaries is the entry of pg.Status.Pending and Member.Pending for a server whose program or
+// libraries have been replaced on disk.
+const PendingBinaries = "server_version"

@@ -40,6 +40,7 @@ const (
 	StoreReadOnly    Code = "store_read_only"
 
 	SynchronousCommit Code = "synchronous_commit"
+	ReplacedBinaries  Code = "replaced_binaries"
 )
 
 // These codes concern one node or one record.
@@ -78,7 +79,7 @@ func HealthCodes() []Code {
 		NoWrites, Maintenance, NodeDown, Standbys, Candidates, StoreMemberDown, StoreMembers,
 		StrictOff, ConfigDiffers, Preserved, Stray, LogicalSlot, LogicalSlotsLost, ConsumersStalled,
 		Subscription, Archive, AtRisk, WitnessFull, Zones, Wraparound, ReplayLag, Unfit,
-		CannotStart, Store, StoreReadOnly, SynchronousCommit,
+		CannotStart, Store, StoreReadOnly, SynchronousCommit, ReplacedBinaries,
 	}
 }
 

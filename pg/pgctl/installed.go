@@ -7,18 +7,19 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/internal/postgres/bindir"
+	"github.com/pghad/pghad/internal/postgres/process"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
 const (
-	// versionParameter is the entry of pg.Status.Pending for a server whose binary has been replaced
-	// with another minor version.
+	// versionParameter is the entry of pg.Status.Pending for a server whose program or libraries have
+	// been replaced on disk.
 	versionParameter = "server_version"
 	// installationInterval is the minimum interval between two checks of the binary's file.
 	installationInterval = 2 * time.Second
 )
 
-// installation tracks the version of the postgres binary, which a package upgrade replaces while the
+// installation tracks the postgres binary and its libraries, which a package upgrade replaces while the
 // server runs. The checks run in the background, so that they cannot delay a status.
 type installation struct {
 	*base
@@ -29,7 +30,7 @@ type installation struct {
 	// These fields are protected by mu.
 	checking  bool
 	checkedAt time.Time
-	outdated  int // the server version that the last check found to differ from the binary's, or 0
+	outdated  int // the postmaster that the last check found to differ from the files, or 0
 }
 
 func newInstallation(b *base) *installation {
@@ -40,31 +41,33 @@ func newInstallation(b *base) *installation {
 
 func (i *installation) path() string { return filepath.Join(i.cfg.BinDir, "postgres") }
 
-// needsRestart reports whether a restart would change the minor version of the running server,
-// according to the last check. It starts the next check if that is due.
-func (i *installation) needsRestart(running int) bool {
+// needsRestart reports whether a restart would change the code of a postmaster that runs the given
+// version, according to the last check. It starts the next check if that is due.
+func (i *installation) needsRestart(postmaster, running int) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	isDue := !i.checking && i.clock.Since(i.checkedAt) >= installationInterval
 	if isDue && !i.closed {
 		i.checking = true
-		i.tasks.Go(func() { i.check(running) })
+		i.tasks.Go(func() { i.check(postmaster, running) })
 	}
-	return running != 0 && running == i.outdated
+	return postmaster != 0 && postmaster == i.outdated
 }
 
-func (i *installation) check(running int) {
+func (i *installation) check(postmaster, running int) {
 	ctx, cancel := timectx.With(i.lifetime, i.clock, time.Minute, "postgres --version")
 	defer cancel()
 	installed := i.currentVersion(ctx)
+	// A link to a new installation changes the version without replacing a file.
+	differs := installed != running || process.RunsReplacedCode(postmaster)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.checking = false
 	i.checkedAt = i.clock.Now()
 	i.outdated = 0
 	// A restart must not be suggested for another major version, which could not start on this data.
-	if installed != running && installed/10000 == running/10000 {
-		i.outdated = running
+	if differs && installed/10000 == running/10000 {
+		i.outdated = postmaster
 	}
 }
 

@@ -28,18 +28,19 @@ func TestMinorUpgradeNeedsRestart(t *testing.T) {
 		require.NoError(t, testbed.WriteExecutable(i.path()+".new", []byte(script)))
 		require.NoError(t, os.Rename(i.path()+".new", i.path()))
 	}
+	// Each version has its own postmaster, whose process ID does not exist.
 	afterCheck := func(running int) bool {
 		mock.Add(installationInterval)
-		i.needsRestart(running)
+		i.needsRestart(-running, running)
 		b.tasks.Wait()
-		return i.needsRestart(running)
+		return i.needsRestart(-running, running)
 	}
 	require.False(t, afterCheck(150017))
 
 	install("15.18")
 	require.True(t, afterCheck(150017))
 	require.True(t, afterCheck(150017))
-	require.False(t, i.needsRestart(150018), "a restart takes effect before the next check")
+	require.False(t, i.needsRestart(-150018, 150018), "a restart takes effect before the next check")
 	require.False(t, afterCheck(150018))
 
 	install("16.1")

@@ -240,7 +240,7 @@ func (o *observer) fill(status *pg.Status, row statusRow) error {
 	status.Logical = row.Logical.status()
 	// A service's file may spell the path differently than the running server, but no restart moves the data.
 	status.Pending = slices.DeleteFunc(slices.Clone(row.Settings.Pending), func(name string) bool { return name == "data_directory" })
-	if o.installation.needsRestart(row.Version) {
+	if o.installation.needsRestart(status.Postgres, row.Version) {
 		status.Pending = append(status.Pending, versionParameter)
 		slices.Sort(status.Pending)
 	}

@@ -30,8 +30,10 @@ type Evidence struct {
 	next       time.Time // when the next check is due
 	generation uint64    // the server that the last check ran on
 	suspects   []string  // the suspects of the last check
+	replaced   bool      // the binaries had been replaced when the last check began
 
 	last      pg.Fitness
+	helped    uint64    // the server for which the last check found pg.Fitness.RestartHelps, or 0
 	completed time.Time // when the last check ended whose result was clear
 	published stored.Fitness
 }
@@ -39,6 +41,9 @@ type Evidence struct {
 // Begin reports whether a check should start now, and returns the databases that other nodes could not
 // open. No check starts during a failover.
 func (e *Evidence) Begin(v View) (suspects []string, due bool) {
+	if v.Server.Generation != e.generation { // Unlike the other findings, this one ends with its server.
+		e.published.LoadProblem = ""
+	}
 	servesAsPrimary := v.Server.IsPrimary() && v.Server.GateOpen
 	servesAsStandby := v.Server.IsStandby() && v.Server.Streams()
 	serves := servesAsPrimary || servesAsStandby
@@ -51,12 +56,15 @@ func (e *Evidence) Begin(v View) (suspects []string, due bool) {
 		}
 	}
 	isNew := func(name string) bool { return !slices.Contains(e.suspects, name) && e.last.Unopened[name] == "" }
-	if v.Now.Before(e.next) && v.Server.Generation == e.generation && !slices.ContainsFunc(suspects, isNew) {
+	replaced := slices.Contains(v.Server.Pending, stored.PendingBinaries)
+	isSameServer := v.Server.Generation == e.generation && replaced == e.replaced
+	if v.Now.Before(e.next) && isSameServer && !slices.ContainsFunc(suspects, isNew) {
 		return nil, false
 	}
 	e.next = v.Now.Add(recheckInterval)
 	e.generation = v.Server.Generation
 	e.suspects = suspects
+	e.replaced = replaced
 	return suspects, true
 }
 
@@ -68,6 +76,7 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 		TLS:        found.TLS,
 		Parameters: found.Parameters,
 
+		LoadProblem:      found.LoadProblem,
 		CollationProblem: e.collationProblem(v, found),
 		CollationsMatch:  len(found.Miscollated) == 0,
 	}
@@ -91,7 +100,7 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 		failed = true
 	}
 	e.next = v.Now.Add(checkInterval)
-	if failed {
+	if failed || found.LoadProblem != "" {
 		e.next = v.Now.Add(recheckInterval)
 	}
 	if !failed || next.ConfigProblem != "" || next.DatabaseProblem != "" {
@@ -99,6 +108,15 @@ func (e *Evidence) Complete(v View, found pg.Fitness) {
 	}
 	e.last = found
 	e.published = next
+	e.helped = 0
+	if found.RestartHelps {
+		e.helped = e.generation
+	}
+}
+
+// RestartHelps returns pg.Fitness.RestartHelps if the last check ran on this server, and otherwise false.
+func (e *Evidence) RestartHelps(server pg.Status) bool {
+	return e.helped != 0 && e.helped == server.Generation
 }
 
 // collationProblem returns the value of stored.Fitness.CollationProblem. A mismatch that the leader has

@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/inspect"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // column is a column of the node table. It is omitted if it is empty for all nodes.
@@ -224,7 +225,7 @@ func (v View) notes(n *view.Node) []string {
 	case v.Quorum != nil: // the role column shows this for a replica
 		texts = append(texts, "not in the quorum")
 	}
-	settings := slices.DeleteFunc(slices.Clone(n.Pending), func(name string) bool { return name == "server_version" })
+	settings := slices.DeleteFunc(slices.Clone(n.Pending), func(name string) bool { return name == stored.PendingBinaries })
 	if len(settings) > 0 {
 		texts = append(texts, "PostgreSQL restart required to apply "+strings.Join(settings, ", "))
 	}
@@ -232,7 +233,7 @@ func (v View) notes(n *view.Node) []string {
 		texts = append(texts, "pghad check on this node shows whether that module is installed")
 	}
 	if len(settings) < len(n.Pending) {
-		texts = append(texts, "PostgreSQL restart required, because another minor version has been installed")
+		texts = append(texts, "PostgreSQL restart required, because its program or libraries have been replaced")
 	}
 	if n.Restart != nil {
 		texts = append(texts, "PostgreSQL restart scheduled for "+clusterstate.Time(n.Restart.At)+" (to cancel: pghad restart --cancel "+n.Name+")")

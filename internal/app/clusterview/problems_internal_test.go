@@ -26,7 +26,7 @@ func TestPendingVersionHasItsOwnNote(t *testing.T) {
 	notes := View{}.notes(&view.Node{Pending: []string{"server_version", "shared_buffers"}})
 	require.Len(t, notes, 2)
 	require.NotContains(t, notes[0], "version")
-	require.Contains(t, notes[1], "minor version")
+	require.Contains(t, notes[1], "replaced")
 }
 
 func TestSlowFailoverNamesTheMode(t *testing.T) {

@@ -121,6 +121,7 @@ type Postgres struct {
 	Rejoin           Rejoin
 
 	AnalyzeAfterPromotion bool
+	RestartAfterUpdate    bool
 }
 
 // Commands holds the commands that control PostgreSQL as a system service. With the zero value,

@@ -55,7 +55,7 @@ func TestDefaults(t *testing.T) {
 	require.Equal(t, config.DCS{Type: "etcd", Endpoints: []string{"http://127.0.0.1:2379"}}, cfg.DCS)
 	require.Equal(t, config.Postgres{
 		DataDir: "/data", StateDir: "/data.pghad", SocketDir: "/data.pghad/socket",
-		Port: 5432, Superuser: "postgres", Database: "postgres", AnalyzeAfterPromotion: true, ProtectCommits: true,
+		Port: 5432, Superuser: "postgres", Database: "postgres", AnalyzeAfterPromotion: true, RestartAfterUpdate: true, ProtectCommits: true,
 		Replication:      config.Replication{User: "replicator", Password: config.NewSecret("hunter2"), ManageRole: true, SSLMode: "prefer"},
 		Commands:         config.Commands{Timeout: time.Minute},
 		SelfCheckTimeout: 2 * time.Second, Archive: config.Archive{Resend: 1 << 30},
@@ -331,7 +331,7 @@ func TestEachKeySetsOneField(t *testing.T) {
 		"timing.ttl": "11s", "timing.renew": "2s", "timing.margin": "1s", "timing.observe": "2s", "timing.request": "1s",
 		"postgres.replication.password": "s3cret", "api.listen": "127.0.0.1:7", "api.advertise": "zz:7",
 		"initdb.data_checksums": "false", "initdb.database": "zz", "initdb.arguments": "--no-clean", "guard.use": "always", "on_exit": "stop", "failover": "manual", "mode": "async", "bootstrap_from": "existing",
-		"postgres.analyze_after_promotion": "false", "postgres.protect_commits": "false", "postgres.rejoin.then": "hold", "postgres.clone_command": "/copy,{dir}", "tags.replicatefrom": "zz", "postgres.slots": "{z: physical}", "standby_cluster.hosts": "zz:9", "standby_cluster.slot": "z", "api.allow": "10.0.0.0/8", "api.allow_changes": "10.0.0.5",
+		"postgres.analyze_after_promotion": "false", "postgres.restart_after_update": "false", "postgres.protect_commits": "false", "postgres.rejoin.then": "hold", "postgres.clone_command": "/copy,{dir}", "tags.replicatefrom": "zz", "postgres.slots": "{z: physical}", "standby_cluster.hosts": "zz:9", "standby_cluster.slot": "z", "api.allow": "10.0.0.0/8", "api.allow_changes": "10.0.0.5",
 	}
 	// Skip the keys that have restricted values or affect other fields. Other tests cover them.
 	skip := regexp.MustCompile(`^((backup|witness)\..*|initdb\.(owner|password_file)|dcs\.(type|chroot|acl|username|password|password_file|kubeconfig|register_service|bucket|table|region)|dcs\.(tls|embedded)\..*|postgres\.replication\.(password_file|ssl[a-z]*)|postgres\.commands\.(start|stop|status)|postgres\.(data|state)_dir|api\.(username|password|password_file)|api\.tls\..*)$`)

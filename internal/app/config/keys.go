@@ -461,6 +461,11 @@ func managementKeys() []Key {
 			Doc:   "makes a new primary run a throttled ANALYZE, so that autovacuum learns of the dead rows from before the promotion",
 		},
 		{
+			Name: "postgres.restart_after_update", scope: bundled, witness: ignored, Cluster: true, Live: true, Default: "true",
+			field: func(c *Config) any { return &c.Postgres.RestartAfterUpdate },
+			Doc:   "restarts PostgreSQL, replicas first, if a package update keeps new sessions from loading their libraries",
+		},
+		{
 			Name: "postgres.member_slots_ttl", scope: bundled, Cluster: true, Note: "no limit",
 			field: func(c *Config) any { return &c.Postgres.MemberSlotsTTL },
 			Doc:   "how long to keep the replication slot of a node that has left the cluster",

@@ -426,6 +426,7 @@ func nodeSettings(cfg *config.Config, state *record.ConfigState) ha.Settings {
 		Source:              cfg.StandbyCluster.Servers(),
 		MinFailoverInterval: cfg.MinimumFailoverInterval,
 		ManualFailover:      cfg.Failover == "manual",
+		ManualRestart:       !cfg.Postgres.RestartAfterUpdate,
 		DrainTimeout:        cmp.Or(cfg.DrainTimeout, -1), // in the library, zero selects the default
 
 		MaxLag:     uint64(cfg.MaximumLagOnFailover), //nolint:gosec // validated to be positive

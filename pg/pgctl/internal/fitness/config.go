@@ -84,10 +84,7 @@ func (f *Checker) checkConfig(ctx context.Context, row fitnessRow, host string) 
 	if len(invalid) > 0 { // After a syntax error, the list of settings is incomplete.
 		return problems, nil
 	}
-	parameters := map[string]string{}
-	for _, s := range row.Settings {
-		parameters[s.Name] = s.Value
-	}
+	parameters := row.parameters()
 	files := conf.Files{Config: f.Config, Parameters: parameters}
 	if err := files.CheckTLS(host, f.Clock.Now()); err != nil {
 		return append(problems, withoutRemedy(err)), nil // A trial would find the same files.
@@ -143,13 +140,10 @@ func (f *Checker) tryChanges(row fitnessRow, parameters map[string]string) ([]st
 			fmt.Fprintln(&changes, s.Name, s.Value)
 		}
 	}
-	parameters = conf.Overlay(map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}, parameters)
+	parameters = f.withAbsolutePaths(parameters)
 	for _, name := range tlsFileParameters {
 		if parameters[name] == "" || !conf.IsOn(parameters["ssl"]) {
 			continue
-		}
-		if !filepath.IsAbs(parameters[name]) {
-			parameters[name] = filepath.Join(f.Config.DataDir, parameters[name])
 		}
 		var file unix.Stat_t
 		if err := unix.Stat(parameters[name], &file); err != nil || float64(file.Ctim.Nano())/1e9 > row.Started {
@@ -169,6 +163,17 @@ func (f *Checker) tryChanges(row fitnessRow, parameters map[string]string) ([]st
 		}
 		return nil, err // The trial could not run, so the configuration may still be valid.
 	})
+}
+
+// withAbsolutePaths returns the parameters for a trial, which runs outside the data directory.
+func (f *Checker) withAbsolutePaths(parameters map[string]string) map[string]string {
+	parameters = conf.Overlay(map[string]string{"ssl_cert_file": "server.crt", "ssl_key_file": "server.key"}, parameters)
+	for _, name := range tlsFileParameters {
+		if path := parameters[name]; path != "" && !filepath.IsAbs(path) {
+			parameters[name] = filepath.Join(f.Config.DataDir, path)
+		}
+	}
+	return parameters
 }
 
 // parameterHashes returns pg.Fitness.Parameters. Values can contain secrets, so the hashes are too

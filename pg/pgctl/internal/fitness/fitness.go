@@ -56,6 +56,7 @@ type Checker struct {
 	unopened map[string]string // see pg.Fitness
 	parsed   verdict           // of PostgreSQL on the configuration files
 	tried    verdict           // of a trial start
+	replaced *replacement      // nil unless the server runs replaced code
 }
 
 // Server is the controller's view of the server.
@@ -125,11 +126,26 @@ type fitnessRow struct {
 	Databases    map[string]string `json:"databases"` // locked, dormant or "", by name
 }
 
+// parameters returns the values in the configuration files, by name.
+func (row fitnessRow) parameters() map[string]string {
+	parameters := map[string]string{}
+	for _, s := range row.Settings {
+		parameters[s.Name] = s.Value
+	}
+	return parameters
+}
+
 // Check implements pg.Controller.CheckFitness.
 func (f *Checker) Check(ctx context.Context, host string, suspects []string) (pg.Fitness, error) {
 	if f.round == 0 {
 		f.tested = map[string]int{}
 		f.unopened = map[string]string{}
+	}
+	switch postmaster, err := f.Server.PID(); {
+	case err != nil || !process.RunsReplacedCode(postmaster):
+		f.replaced = nil
+	case f.replaced == nil || f.replaced.postmaster != postmaster:
+		f.replaced = &replacement{postmaster: postmaster, libraries: map[string]bool{}}
 	}
 	// A login costs more than the query, so the first attempt is also the test of its database. The
 	// primary may have lost that database too, so its failure alone proves nothing.
@@ -140,11 +156,8 @@ func (f *Checker) Check(ctx context.Context, host string, suspects []string) (pg
 		f.tested[f.Config.Database] = f.round
 		delete(f.unopened, f.Config.Database)
 		f.Server.NoteLogin()
-	}
-	for _, database := range []string{"template1", f.Config.Database} {
-		if err != nil {
-			text, err = f.visit(ctx, fallbackLogin, database, client.SettingsOf(f.Config.Version, true), query)
-		}
+	} else if text, err = f.visitPlainly(ctx, "template1", query); err != nil {
+		text, err = f.visitPlainly(ctx, f.Config.Database, query)
 	}
 	var row fitnessRow
 	if err == nil {
@@ -168,6 +181,11 @@ func (f *Checker) Check(ctx context.Context, host string, suspects []string) (pg
 		return pg.Fitness{}, fmt.Errorf("could not check the server's configuration: %w", err)
 	}
 	found.ConfigProblem = diagnose.Summarize(problems)
+	if f.replaced != nil {
+		if err := f.checkLibraries(ctx, row, &found); err != nil {
+			return pg.Fitness{}, fmt.Errorf("could not check the server's libraries: %w", err)
+		}
+	}
 	return found, nil
 }
 
@@ -191,7 +209,7 @@ func (f *Checker) testDatabases(ctx context.Context, databases map[string]string
 		if databases[name] == "locked" || databases[name] == "dormant" && !suspect { // see fitnessQuery
 			continue
 		}
-		_, err := f.visit(ctx, testLogin, name, f.clientSettings(), "SELECT FROM pg_class LIMIT 1")
+		err := f.testDatabase(ctx, name)
 		state := client.SQLState(err)
 		if ctx.Err() != nil || state == client.TooManyConnections || state == client.CannotConnectNow {
 			return err // not a fault of this database
@@ -210,6 +228,25 @@ func (f *Checker) testDatabases(ctx context.Context, databases map[string]string
 		}
 	}
 	return nil
+}
+
+// testDatabase logs in as a client would. On a server with replaced code, it also notes the libraries
+// that the database needs.
+func (f *Checker) testDatabase(ctx context.Context, name string) error {
+	if f.replaced == nil {
+		_, err := f.visit(ctx, testLogin, name, f.clientSettings(), "SELECT FROM pg_class LIMIT 1")
+		return err
+	}
+	text, err := f.visit(ctx, testLogin, name, f.clientSettings(), librariesQuery)
+	if err != nil {
+		return err
+	}
+	return f.replaced.noteLibraries(text)
+}
+
+// visitPlainly runs a query in a session that loads none of the libraries of a client's session.
+func (f *Checker) visitPlainly(ctx context.Context, database, query string) (string, error) {
+	return f.visit(ctx, fallbackLogin, database, client.SettingsOf(f.Config.Version, true), query)
 }
 
 // clientSettings returns the settings for a test login. Unlike the controller's other sessions, it loads

@@ -57,17 +57,30 @@ func (r Runner) ParseFiles(ctx context.Context, dataDir, mainFile string) ([]str
 // ErrNotInstalled indicates that a module does not exist.
 var ErrNotInstalled = errors.New("it is not installed")
 
-// LoadModule loads a module in a scratch postmaster, which then exits because it has nothing to listen on.
-// It creates the scratch directory dir from the data directory like, and does not remove it.
+// LoadModule is LoadLibrary for pghad's own module.
 func (r Runner) LoadModule(ctx context.Context, dir, like, path string) error {
 	if strings.Contains(path, ",") { // The module finds its own entry after the last comma.
 		return fmt.Errorf("its path %q contains a comma", path)
+	}
+	return r.LoadLibrary(ctx, dir, like, path, nil)
+}
+
+// LoadLibrary loads a library in a scratch postmaster, which then exits because it has nothing to listen on.
+// Of the parameters, it uses shared_preload_libraries and dynamic_library_path. It creates the scratch
+// directory dir from the data directory like, and does not remove it.
+func (r Runner) LoadLibrary(ctx context.Context, dir, like, path string, parameters map[string]string) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	libraries := pgquote.Identifier(path)
+	if earlier := strings.TrimSpace(parameters["shared_preload_libraries"]); earlier != "" {
+		libraries = earlier + "," + libraries
 	}
 	if err := makeScratchData(r.Programs.User, dir, like); err != nil {
 		return err
 	}
 	args := []string{
-		"-D", dir, "--config_file=" + os.DevNull, "--shared_preload_libraries=" + pgquote.Identifier(path),
+		"-D", dir, "--config_file=" + os.DevNull, "--shared_preload_libraries=" + libraries,
+		"--dynamic_library_path=" + cmp.Or(parameters["dynamic_library_path"], "$libdir"),
 		"--listen_addresses=", "--unix_socket_directories=", "--shared_buffers=1MB", "--max_connections=10", "--huge_pages=off",
 	}
 	for name, value := range anySegmentSize {
