@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -18,6 +19,7 @@ type Events struct {
 	Rejoin    func(RejoinInfo)    // the node followed, rewound or cloned
 	Quorum    func(QuorumInfo)    // the recorded quorum changed
 	Start     func(pg.Role)       // the node is about to start its server in that role
+	Outage    func(Outage)        // clients can commit again on this node's server
 	// Status is called after every observation, even if nothing changed.
 	Status func(NodeStatus)
 	// Config is called when the cluster-wide configuration record changes.
@@ -33,6 +35,7 @@ func (e *Events) add(more Events) {
 	e.Office = chain(e.Office, more.Office)
 	e.Promotion = chain(e.Promotion, more.Promotion)
 	e.Gate = chain(e.Gate, more.Gate)
+	e.Outage = chain(e.Outage, more.Outage)
 	e.Rejoin = chain(e.Rejoin, more.Rejoin)
 	e.Quorum = chain(e.Quorum, more.Quorum)
 	e.Start = chain(e.Start, more.Start)
@@ -88,11 +91,11 @@ type PromotionInfo struct {
 type GateInfo struct {
 	Term    uint64
 	Barrier pg.LSN
-	// Outage is the time for which this node observed no primary that accepts connections. A failed
-	// primary counts as available until its leader lock is gone. It is zero if no outage was
-	// observed.
-	Outage time.Duration
 }
+
+// Outage is a period in which clients could not commit. It has the fields From, To and Why. From is the
+// last known write, and To is zero while the outage lasts.
+type Outage = stored.Outage
 
 // RejoinInfo describes how the node rejoins the cluster as a replica.
 type RejoinInfo struct {

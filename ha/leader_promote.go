@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/quorum"
@@ -150,7 +149,7 @@ func (l *leader) reportOpen(ctx context.Context, barrier pg.LSN) {
 	term := l.activeTerm.Term
 	l.cfg.Logger.InfoContext(ctx, "accepting client connections", "term", term, "barrier", barrier.String())
 	if l.cfg.Events.Gate != nil {
-		l.cfg.Events.Gate(GateInfo{Term: term, Barrier: barrier, Outage: l.outageUntilNow()})
+		l.cfg.Events.Gate(GateInfo{Term: term, Barrier: barrier})
 	}
 }
 
@@ -163,33 +162,4 @@ func (l *leader) awaitsFirstReplica(v observation) bool {
 	// A member has been added, but client access stays closed until k has been raised.
 	recorded := v.recorded()
 	return len(recorded.Members) > 0 && recorded.WaitsForReplica(l.settings.Relaxed)
-}
-
-// noteOutage records when this node first observed that no primary accepts connections.
-func (l *leader) noteOutage(v observation) {
-	switch {
-	case l.activeTerm == nil && v.storeErr != nil: // unknown
-	case v.records.Follows(), l.primaryIsAvailable(v): // a standby cluster needs no primary
-		l.outage = time.Time{}
-	case l.outage.IsZero():
-		l.outage = l.cfg.Clock.Now()
-	}
-}
-
-// primaryIsAvailable reports whether the observation shows a primary that accepts connections.
-func (l *leader) primaryIsAvailable(v observation) bool {
-	if l.active() {
-		return v.server.IsPrimary() && v.server.GateOpen
-	}
-	// A failed primary counts as available until its leader lock is gone. A primary that is being
-	// stopped for a switchover to this node counts as unavailable.
-	return v.records.Leader.Held() && !l.isSwitchoverTarget(v.records)
-}
-
-// outageUntilNow returns the duration of the current outage, or zero if none was observed.
-func (l *leader) outageUntilNow() time.Duration {
-	if l.outage.IsZero() {
-		return 0
-	}
-	return l.cfg.Clock.Since(l.outage)
 }

@@ -127,6 +127,7 @@ func (l *leader) status(records Records, server pg.Status, closed string) (statu
 		WritesRefused: server.WritesRefused,
 	}
 	status.LacksStandbys = records.Quorum.Value.K == 0 && quorum.LacksStandbys(pg.SyncView{Setting: server.Sync, Senders: server.Senders})
+	status.Outages = l.termOutages(records).With(l.outages.Lasting())
 	status.Committed = l.observer.committed(records)
 	status.ProtectsCommits = term.state.Served.ProtectsCommits
 	if len(server.Logical.Slots)+len(server.Logical.Subscriptions) > 0 {
@@ -139,10 +140,7 @@ func (l *leader) status(records Records, server pg.Status, closed string) (statu
 	return status, open
 }
 
-// stalled reports whether two successive observations have shown commits waiting without progress.
-func (l *leader) stalled() bool {
-	return l.activeTerm.state.Stalled(l.cfg.Clock.Now()) >= l.cfg.Timing.Observe*3/4
-}
+func (l *leader) stalled() bool { return l.activeTerm.state.IsStalled(l.cfg.Clock.Now(), l.cfg.Timing) }
 
 // newSpares returns the state for answering, in a new term, whether members may discard their data.
 func (l *leader) newSpares() spares {

@@ -212,6 +212,7 @@ func (n *Node) endRequest(ctx context.Context, req *operatorRequest, outcome err
 // stopForRestart stops the server. The loop then starts it like any server that has exited.
 func (n *Node) stopForRestart(ctx context.Context, is pg.Role) error {
 	n.cfg.Logger.InfoContext(ctx, "restarting PostgreSQL", "role", string(is))
+	n.leader.outages.Stops("planned restart of the primary")
 	before := n.server.following
 	ctx = context.WithoutCancel(ctx) // If the agent exits in the meantime, it needs the same shutdown.
 	stop := n.server.stopWithin

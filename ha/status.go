@@ -65,6 +65,8 @@ type NodeStatus struct {
 	Leaving bool
 	// CannotCommit is the reason why the primary has been unable to commit for half a TTL, or "".
 	CannotCommit string
+	// Outage is set while clients cannot commit, if this node is the primary or made the last known write.
+	Outage Outage
 	// Unobserved is true if the primary does not answer the status query, but keeps its role because
 	// it is only slow or a failover would not help.
 	Unobserved bool

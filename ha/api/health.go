@@ -46,6 +46,7 @@ type Health struct {
 	// cannotCommit is true if the primary has been unable to commit for TTL/2. It is then no longer
 	// reported as the primary.
 	cannotCommit bool
+	outage       ha.Outage
 	// diverged is true if the node's data may differ from the cluster's. It is then not reported as a
 	// replica or as the standby leader.
 	diverged bool
@@ -104,6 +105,7 @@ func (n nodeHealth) Health() Health {
 		diverged:      status.Diverged,
 		hangs:         status.Hangs != "",
 		cannotCommit:  status.CannotCommit != "",
+		outage:        status.Outage,
 		unobserved:    status.Unobserved,
 		term:          status.Term,
 		witness:       status.Witness,

@@ -22,7 +22,7 @@ func (h *Handler) verdict(ctx context.Context, records *stored.Cluster, read tim
 	if h.cfg.Health != nil {
 		health = h.cfg.Health.Health()
 	}
-	reading := clusterstate.Reading{Cluster: *records, At: now, MaxLag: cmp.Or(health.maxLag, ha.DefaultMaxLag)}
+	reading := clusterstate.Reading{Cluster: *records, At: now, Outage: health.outage, MaxLag: cmp.Or(health.maxLag, ha.DefaultMaxLag)}
 	if now.Sub(read) >= cmp.Or(health.ttl, ha.DefaultTTL) {
 		reading.Stale = read
 	}

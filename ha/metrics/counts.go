@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/benbjohnson/clock"
@@ -13,9 +14,11 @@ import (
 	"github.com/pghad/pghad/pg"
 )
 
-// causeRestart is the cause label for an outage that ended because the same primary restarted
-// PostgreSQL.
-const causeRestart = "restart"
+// These are the causes of the outages that end without an election or a switchover.
+const (
+	causeRestart = "restart" // the primary has opened client access again
+	causeStall   = "stall"   // client access has stayed open
+)
 
 // counts holds the counters and histograms of a node.
 type counts struct {
@@ -35,8 +38,7 @@ type counts struct {
 	election uint64    // the last election that this node took part in
 	began    time.Time // when it joined that election
 	won      uint64    // the last term that this node won
-	cause    string    // the cause of that term
-	opened   bool      // this node has accepted clients before
+	cause    string    // the cause of that term or of a later opening of client access; "" once clients commit
 }
 
 func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
@@ -53,7 +55,7 @@ func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 		electionSeconds: prometheus.NewHistogram(histogram("pghad_election_duration_seconds",
 			"Time from when this node joined an election until it won.", 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60)),
 		outageSeconds: prometheus.NewHistogramVec(histogram("pghad_outage_duration_seconds",
-			"Time during which no primary accepted connections, measured by the primary that ended the outage.",
+			"Time from the last known write until writes resumed, measured by the primary that ended the outage.",
 			0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300), []string{"cause"}),
 		switchoverFailures: counter("pghad_switchover_failures_total", "Number of switchovers from this node that were refused or failed."),
 		starts:             counter("pghad_postgres_starts_total", "Number of attempts to start PostgreSQL on this node."),
@@ -73,6 +75,7 @@ func newCounts(clk clock.Clock, labels prometheus.Labels) *counts {
 		string(stored.CausePromoted),
 		string(stored.CauseSwitchover),
 		causeRestart,
+		causeStall,
 	}
 	for _, cause := range causes {
 		c.outageSeconds.WithLabelValues(cause)
@@ -107,6 +110,8 @@ func (c *counts) events(next ha.Events) ha.Events {
 	all := next
 	all.Election = both(c.onElection, next.Election)
 	all.Gate = both(c.onGate, next.Gate)
+	all.Outage = both(c.onOutage, next.Outage)
+	all.Status = both(c.onStatus, next.Status)
 	all.Switchover = both(c.onSwitchover, next.Switchover)
 	all.Rejoin = both(c.onRejoin, next.Rejoin)
 	all.Start = both(func(pg.Role) { c.starts.Inc() }, next.Start)
@@ -152,15 +157,21 @@ func (c *counts) onElection(info ha.ElectionInfo) {
 }
 
 func (c *counts) onGate(info ha.GateInfo) {
-	switch {
-	case c.won == info.Term && c.cause != "":
-		c.outageSeconds.WithLabelValues(c.cause).Observe(info.Outage.Seconds())
-	case c.opened:
-		c.outageSeconds.WithLabelValues(causeRestart).Observe(info.Outage.Seconds())
-	default: // a new cluster or a restarted agent is not an outage
+	if c.won != info.Term || c.cause == "" {
+		c.cause = causeRestart
 	}
+}
+
+func (c *counts) onOutage(outage ha.Outage) {
+	c.outageSeconds.WithLabelValues(cmp.Or(c.cause, causeStall)).Observe(outage.To.Sub(outage.From).Seconds())
 	c.cause = ""
-	c.opened = true
+}
+
+// onStatus forgets an opening of client access that ended no outage, as in a new cluster.
+func (c *counts) onStatus(status ha.NodeStatus) {
+	if status.Admitted && !status.Outage.Lasts() {
+		c.cause = ""
+	}
 }
 
 func (c *counts) onSwitchover(info ha.SwitchoverInfo) {

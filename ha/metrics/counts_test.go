@@ -18,8 +18,17 @@ import (
 // it.
 func TestOutagesByCause(t *testing.T) {
 	t.Parallel()
+	began := time.Unix(1000, 0)
+	resume := func(e ha.Events) { e.Outage(ha.Outage{From: began, To: began.Add(time.Second)}) }
 	gate := func(term uint64) func(ha.Events) {
-		return func(e ha.Events) { e.Gate(ha.GateInfo{Term: term, Outage: time.Second}) }
+		return func(e ha.Events) {
+			e.Gate(ha.GateInfo{Term: term})
+			if term > 1 { // The first term has no earlier write.
+				e.Status(ha.NodeStatus{Admitted: true, Outage: ha.Outage{From: began}})
+				resume(e)
+			}
+			e.Status(ha.NodeStatus{Admitted: true})
+		}
 	}
 	election := func(id uint64, step string, report *record.Report) func(ha.Events) {
 		return func(e ha.Events) { e.Election(ha.ElectionInfo{ID: id, Step: step, Report: report}) }
@@ -30,7 +39,8 @@ func TestOutagesByCause(t *testing.T) {
 		want   map[string]float64
 	}{
 		"the cluster is created":             {[]func(ha.Events){gate(1)}, nil},
-		"PostgreSQL restart":                 {[]func(ha.Events){gate(1), gate(1)}, map[string]float64{"restart": 1}},
+		"PostgreSQL restart":                 {[]func(ha.Events){gate(2)}, map[string]float64{"restart": 1}},
+		"a stall in a new cluster":           {[]func(ha.Events){gate(1), resume}, map[string]float64{"stall": 1}},
 		"failover":                           {[]func(ha.Events){election(2, "voted", nil), election(2, "taken", decided), gate(2)}, map[string]float64{"failover": 1}},
 		"an operator's failover":             {[]func(ha.Events){election(2, "taken", byOperator), gate(2)}, map[string]float64{"operator": 1}},
 		"switchover":                         {[]func(ha.Events){election(2, "taken", nil), gate(2)}, map[string]float64{"switchover": 1}},
@@ -47,7 +57,7 @@ func TestOutagesByCause(t *testing.T) {
 		families, err := registry.Gather()
 		require.NoError(t, err)
 		got := values(families)
-		for _, cause := range []string{"failover", "operator", "switchover", "restart"} {
+		for _, cause := range []string{"failover", "operator", "switchover", "restart", "stall"} {
 			require.InDelta(t, test.want[cause], got["pghad_outage_duration_seconds,cause="+cause], 0, "%s: %s", name, cause)
 		}
 	}

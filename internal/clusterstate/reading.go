@@ -24,6 +24,8 @@ type Reading struct {
 	ServingPrimary string
 	// WritesRefused is the pg.Status.WritesRefused of that primary.
 	WritesRefused string
+	// Outage is the local node's ha.NodeStatus.Outage. It is used only if Stale is set.
+	Outage stored.Outage
 	// Probes holds the results of Probe.
 	Probes Probes
 	// Store is the state of the embedded etcd. It is nil for other stores.

@@ -68,6 +68,10 @@ func (r Reading) Judge() Verdict {
 		v = r.withoutLeader(err)
 		v.Details = append(v.Details, r.noDataHint()...)
 	}
+	if outage := r.LastingOutage(); outage.Lasts() && v.Code != Accepting && v.Code != Switching {
+		v.Since = Time(outage.From)
+		v.Details = append(v.Details, sentence(strings.TrimSuffix("Writes stopped at "+v.Since+": "+outage.Why, ": ")))
+	}
 	if v.Code == Stalled && r.Status.Value.ProtectsCommits {
 		v.Details = append(v.Details, "Waiting commits cannot be canceled or terminated, so they can fill every connection slot. "+
 			"They finish when a standby confirms them, or with a single copy after sudo pghad edit-config --set strict=false.")
@@ -96,11 +100,23 @@ func (r Reading) withoutStore() Verdict {
 		v.Since = ""
 		v.Text = refusing.Text
 		v.Details = append(refusing.Details, v.Details...)
+	} else if r.Outage.Lasts() {
+		v.Code = Closed
+		v.Since = Time(r.Outage.From)
+		v.Text = fmt.Sprintf("Not accepting writes: they stopped at %s on %s, the last known primary, which cannot reach the store.", v.Since, r.Quorum.Value.Primary.Node)
+		v.Details = slices.Concat(reasonOf(r.Outage), v.Details, []string{"Only a node that can reach the store can have taken over."})
 	} else if r.ServingPrimary != "" {
 		v.Code = Accepting
 		v.Text = fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.ServingPrimary)
 	}
 	return v
+}
+
+func reasonOf(outage stored.Outage) []string {
+	if outage.Why == "" {
+		return nil
+	}
+	return []string{"Reason: " + sentence(outage.Why)}
 }
 
 // withLeader returns the verdict for a cluster that has a leader.

@@ -18,6 +18,7 @@ func Reading(status ha.NodeStatus, now time.Time) clusterstate.Reading {
 	reading := clusterstate.Reading{
 		Cluster: *status.Records,
 		At:      now,
+		Outage:  status.Outage,
 		MaxLag:  cmp.Or(status.Settings.MaxLag, ha.DefaultMaxLag),
 	}
 	if now.Sub(status.ReadAt) >= status.Timing.TTL {

@@ -346,7 +346,11 @@ func buildNode(reading clusterstate.Reading, name string, verdict clusterstate.V
 	}
 	addReport(&n, records)
 	probeErr := reading.ProbeError(name)
-	unreachable := present && n.State == "streaming" && probeErr != ""
+	unreachable := (n.State == "streaming" || n.State == "running") && probeErr != ""
+	// The record of a failed primary outlasts the election that replaces it.
+	if isReplaced := info.Pledge < records.Failover.Value.ID && !n.Leader; isReplaced && info.Role == "primary" {
+		n.State = "unknown"
+	}
 	if n.Leader { // The verdict decides for the leader.
 		unreachable = verdict.Code == clusterstate.Unreachable
 	}

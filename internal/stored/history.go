@@ -39,6 +39,9 @@ type Term struct {
 	// Protected is true if the former primary is known to have kept canceled commits waiting. Otherwise
 	// a failover may have lost such commits even if Loss is nil.
 	Protected bool
+	// Outages lists those that ended in this term. Like Report, it is kept only for recent terms. See
+	// Cluster.HistoryWithOutages.
+	Outages Outages
 }
 
 // Cause is the reason why a term began. The values are stable.
@@ -60,7 +63,7 @@ const (
 	// keptTerms is the number of terms that a history retains. The history must fit in one store
 	// value and is rewritten whenever the primary changes.
 	keptTerms = 250
-	// keptReports is the number of recent terms that retain their election report.
+	// keptReports is the number of recent terms that retain their election report and outages.
 	keptReports = 10
 )
 
@@ -71,11 +74,12 @@ const (
 type History []Term
 
 // With returns a copy of h with term appended. Entries that are no longer recent lose their
-// election report.
+// election report and outages.
 func (h History) With(term Term) History {
 	next := append(slices.Clone(h), term)
 	for i := range max(0, len(next)-keptReports) {
 		next[i].Report = nil
+		next[i].Outages = nil
 	}
 	return next
 }
@@ -89,7 +93,7 @@ func (c Cluster) Began(term Term) History {
 	if mayDropWAL && start.Compare(committed) < 0 {
 		term.Covers = committed
 	}
-	next := c.History.Value.With(term)
+	next := c.HistoryWithOutages().With(term)
 	if len(next) > keptTerms {
 		origin := Origin(next, Quorum{})
 		next = next[len(next)-keptTerms:]
@@ -146,6 +150,7 @@ type termExtra struct {
 	Covers    pg.Position    `json:"covers,omitzero"`
 	LostSlots string         `json:"lost_slots,omitempty"`
 	Protected bool           `json:"protected,omitempty"`
+	Outages   Outages        `json:"outages,omitempty"`
 }
 
 // MarshalJSON encodes the entry in the format described for History.
@@ -171,6 +176,7 @@ func (t Term) MarshalJSON() ([]byte, error) {
 		Covers:    t.Covers,
 		LostSlots: t.LostSlots,
 		Protected: t.Protected,
+		Outages:   t.Outages,
 	}
 	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, extra})
 }
@@ -206,6 +212,7 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 	t.Covers = extra.Covers
 	t.LostSlots = extra.LostSlots
 	t.Protected = extra.Protected
+	t.Outages = extra.Outages
 	return nil
 }
 

@@ -215,6 +215,8 @@ type Member struct {
 	StaleRecords []string `json:"stale_records,omitempty"`
 	// CommitBlocked is true if a commit on the primary has waited for its standbys for half a TTL.
 	CommitBlocked bool `json:"commit_blocked,omitempty"`
+	// Outage is set by a former primary until it learns of a later write.
+	Outage Outage `json:"outage,omitzero"`
 	// ShortHistory, StandbyClusters and Witnesses are always true. Only 2d7d318b reads them, and
 	// without them it keeps the whole history, and refuses demotions and witnesses.
 	ShortHistory    bool `json:"short_history,omitempty"`
@@ -378,6 +380,8 @@ type Status struct {
 	// WritesRefused is the primary's pg.Status.WritesRefused. Unless there is another reason,
 	// CannotCommit repeats it, so that older versions do not report that writes are accepted.
 	WritesRefused string `json:"writes_refused,omitempty"`
+	// Outages lists those that have ended in this term, and the one that still lasts.
+	Outages Outages `json:"outages,omitempty"`
 	// Spared lists the members that may discard their data, each with the nonce of its request
 	// (Member.Rejoin). After seeing a request, the leader reads its current WAL position. It grants
 	// the request once k other members have flushed that position, where k is the number of

@@ -43,6 +43,8 @@ type observer struct {
 	mu         sync.Mutex
 	nodes      map[string][]span
 	termStarts []termStart
+	outages    []workload.Gap // those that pghad has reported, which it keeps only for recent terms
+	lastOutage time.Time      // when the last of them ended
 }
 
 const pollInterval = 200 * time.Millisecond
@@ -100,6 +102,15 @@ func (o *observer) read(records stored.Cluster) {
 	term, err := records.InOffice()
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	start := time.Now().Add(-o.now())
+	for _, t := range records.HistoryWithOutages() {
+		for _, outage := range t.Outages {
+			if outage.To.After(o.lastOutage) {
+				o.lastOutage = outage.To
+				o.outages = append(o.outages, workload.Gap{From: outage.From.Sub(start), To: outage.To.Sub(start)})
+			}
+		}
+	}
 	if err == nil && (len(o.termStarts) == 0 || o.termStarts[len(o.termStarts)-1].Term < term.ID) {
 		o.termStarts = append(o.termStarts, termStart{At: o.now(), Node: term.Primary, Term: term.ID, Cause: term.Cause})
 		if len(o.termStarts) > 1 {

@@ -164,8 +164,31 @@ func (r *runner) judge(ctx context.Context) (result, error) {
 	seen := r.explain(outagesIn(r.clients.Writers.Gaps(), r.start, end))
 	found.measure(seen)
 	found.evaluate(r, report, seen, r.panics())
+	r.observer.read(records)
+	found.compareOutages(r, end)
 	found.timeline = r.timeline(end, seen)
 	return found, nil
+}
+
+// compareOutages checks the outages that pghad has reported against those that the writers saw.
+func (r *result) compareOutages(run *runner, end time.Duration) {
+	reported := slices.DeleteFunc(run.observer.outages, func(gap workload.Gap) bool { return gap.To < run.start })
+	for _, c := range workload.CompareOutages(outagesIn(run.clients.Writers.Gaps(), run.start, end), reported) {
+		text := fmt.Sprintf("the write outage at %.1f s lasted %.1f s, and pghad reported %.1f s",
+			(c.From - run.start).Seconds(), c.Seen.Seconds(), c.Reported.Seconds())
+		run.logf("%s", text)
+		if !c.Agrees() {
+			r.add(verdictSlow, "%s", text)
+		}
+	}
+}
+
+// add records a problem. The first one determines the verdict.
+func (r *result) add(verdict, format string, args ...any) {
+	if r.Verdict == verdictOK {
+		r.Verdict = verdict
+	}
+	r.Why = append(r.Why, fmt.Sprintf(format, args...))
 }
 
 // windows groups conflicting acknowledgments by node and timeline.
@@ -281,70 +304,64 @@ func (r *result) measure(seen []outage) {
 
 // evaluate lists the findings in order of severity. The first one determines the verdict.
 func (r *result) evaluate(run *runner, report workload.Report, seen []outage, panics []string) {
-	add := func(verdict, format string, args ...any) {
-		if r.Verdict == verdictOK {
-			r.Verdict = verdict
-		}
-		r.Why = append(r.Why, fmt.Sprintf(format, args...))
-	}
 	for _, w := range r.TwoWriterWindows {
-		add(string(workload.VerdictTwoWriters), "%s acknowledged %d writes on timeline %d while another node was the primary, from %.2f s to %.2f s: %s",
+		r.add(string(workload.VerdictTwoWriters), "%s acknowledged %d writes on timeline %d while another node was the primary, from %.2f s to %.2f s: %s",
 			w.Node, w.Writes, w.Timeline, w.FromS, w.ToS, w.First)
 	}
 	if r.Lost > 0 && run.o.mode != quorum.ModeAsync {
-		add(string(workload.VerdictLost), "%d acknowledged rows are missing; the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
+		r.add(string(workload.VerdictLost), "%d acknowledged rows are missing; the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
 	}
 	if run.walLoss != nil && run.o.mode != quorum.ModeAsync {
-		add(string(workload.VerdictLost), "%v", run.walLoss)
+		r.add(string(workload.VerdictLost), "%v", run.walLoss)
 	}
 	if len(report.Resurrected) > 0 {
-		add(string(workload.VerdictError), "rows exist although their writes were classified as failed: %v", report.Resurrected)
+		r.add(string(workload.VerdictError), "rows exist although their writes were classified as failed: %v", report.Resurrected)
 	}
 	if r.Registers.Verdict == registersIllegal && run.o.mode != quorum.ModeAsync {
-		add(verdictOrder, "the register history is not linearizable")
+		r.add(verdictOrder, "the register history is not linearizable")
 	}
 	if run.recovered < 0 {
-		add(verdictStuck, "the cluster did not recover within %s of the last repair", recoveryTimeout)
+		r.add(verdictStuck, "the cluster did not recover within %s of the last repair", recoveryTimeout)
 	}
 	if !r.Compared {
-		add(verdictStuck, "could not compare the rows with the ledger, so data loss cannot be ruled out")
+		r.add(verdictStuck, "could not compare the rows with the ledger, so data loss cannot be ruled out")
 	}
 	for _, name := range slices.Concat(report.Behind, report.Absent) {
-		add(verdictStuck, "could not check the rows on %s: it is not streaming or has not caught up", name)
+		r.add(verdictStuck, "could not check the rows on %s: it is not streaming or has not caught up", name)
 	}
 	for _, line := range panics {
-		add(verdictBroken, "an agent crashed: %s", line)
+		r.add(verdictBroken, "an agent crashed: %s", line)
 	}
 	for _, in := range run.injections {
 		if in.isImpossible {
-			add(string(workload.VerdictError), "could not inject %s into the repaired cluster: %v", in, in.err)
+			r.add(string(workload.VerdictError), "could not inject %s into the repaired cluster: %v", in, in.err)
 		}
 	}
 	if r.Registers.Verdict == registersUnknown {
-		add(verdictSlow, "the linearizability check timed out")
+		r.add(verdictSlow, "the linearizability check timed out")
 	}
 	if run.recovered > recoveryLimit {
-		add(verdictSlow, "the cluster recovered %.1f s after the last repair; the limit is %s", r.RecoveredS, recoveryLimit)
+		r.add(verdictSlow, "the cluster recovered %.1f s after the last repair; the limit is %s", r.RecoveredS, recoveryLimit)
 	}
 	for _, o := range seen {
 		from, to := (o.From - run.start).Seconds(), (o.To - run.start).Seconds()
 		switch {
 		case o.Length() < longOutage:
 		case o.cause == nil:
-			add(verdictSlow, "write outage from %.1f s to %.1f s is not explained by any fault", from, to)
+			r.add(verdictSlow, "write outage from %.1f s to %.1f s is not explained by any fault", from, to)
 		case o.quiet > run.outageLimit():
-			add(verdictSlow, "write outage from %.1f s to %.1f s lasted %.1f s without an active fault; the limit is %s",
+			r.add(verdictSlow, "write outage from %.1f s to %.1f s lasted %.1f s without an active fault; the limit is %s",
 				from, to, o.quiet.Seconds(), run.outageLimit())
 		}
 	}
 	for _, family := range slices.Sorted(maps.Keys(r.Injections)) {
 		if r.Injections[family] == 0 {
-			add(verdictIncomplete, "fault %s was not injected", family)
+			r.add(verdictIncomplete, "fault %s was not injected", family)
 		}
 	}
 	for _, family := range run.o.faults {
 		if why, left := run.leftOut[family]; left {
-			add(verdictIncomplete, "fault %s was not injected: %s", family, why)
+			r.add(verdictIncomplete, "fault %s was not injected: %s", family, why)
 		}
 	}
 }

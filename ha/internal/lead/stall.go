@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/quorum"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -14,6 +15,7 @@ import (
 type acks struct {
 	highest pg.LSN    // the highest position that enough standbys have flushed
 	since   time.Time // when it last advanced, if WAL is waiting for acknowledgment; otherwise zero
+	arrive  bool      // the last observation showed new acknowledgments, or none missing
 	mark    pg.LSN    // highest, as of flowed
 	flowed  time.Time // when highest last passed mark by goodFlow
 }
@@ -28,7 +30,7 @@ func (a *acks) note(v View) {
 	runsAsPrimary := v.Server.IsPrimary() && !v.Suspended
 	needsAcks := v.Quorum.K != 0 && !setting.Empty()
 	if !runsAsPrimary || !needsAcks {
-		*a = acks{}
+		*a = acks{arrive: runsAsPrimary}
 		return
 	}
 	var flushed []pg.LSN
@@ -48,6 +50,7 @@ func (a *acks) note(v View) {
 	case acked > a.highest || a.since.IsZero():
 		a.since = v.Now
 	}
+	a.arrive = acked >= v.Server.Flushed || acked > a.highest
 	a.highest = max(a.highest, acked)
 	if a.highest >= a.mark+goodFlow {
 		a.mark = a.highest
@@ -61,6 +64,11 @@ func (s *State) Stalled(now time.Time) time.Duration {
 		return 0
 	}
 	return now.Sub(s.acks.since)
+}
+
+// IsStalled reports whether two successive observations have shown commits waiting without progress.
+func (s *State) IsStalled(now time.Time, t timing.Timing) bool {
+	return s.Stalled(now) >= t.Observe*3/4
 }
 
 // mustYield reports whether commits are stalled or crawl, and another node could do better.
@@ -88,9 +96,37 @@ func (s *State) CannotCommit(v View) string {
 	case s.IsFailing(v.Now, v.Timing):
 		return s.failure
 	case s.Stalled(v.Now) >= v.Timing.TTL/2:
-		return fmt.Sprintf("fewer than %d of its standbys acknowledge commits", v.Server.Sync.K)
+		return tooFewAcks(v)
 	}
 	return ""
+}
+
+func tooFewAcks(v View) string {
+	return fmt.Sprintf("fewer than %d of its standbys acknowledge commits", v.Server.Sync.K)
+}
+
+// Commits reports whether the last steps, on this view, have shown that clients can commit. If they have
+// shown the opposite, it returns the reason. Unlike CannotCommit, it includes short interruptions.
+func (s *State) Commits(v View) (proven bool, obstacle string) {
+	switch server := v.Server; {
+	case v.Suspended:
+		return false, "the primary suspended PostgreSQL because neither the standbys nor the store respond"
+	case !s.failingSince.IsZero():
+		return false, s.failure
+	case server.Health == pg.HealthUnknown:
+		return s.written.Equal(v.Now), "" // by a self-check
+	case !server.IsPrimary():
+		return false, fmt.Sprintf("PostgreSQL on the primary was %s", server.Process)
+	case !server.GateOpen:
+		return false, "client access was closed"
+	case server.WritesRefused != "":
+		return false, server.WritesRefused
+	case v.Quorum.K == 0 && quorum.LacksStandbys(syncView(server)):
+		return false, "the primary has too few synchronous standbys"
+	case s.IsStalled(v.Now, v.Timing):
+		return false, "on the primary, " + tooFewAcks(v)
+	}
+	return s.acks.arrive, ""
 }
 
 // Replica describes another node of the cluster, according to its record.

@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/ha/view"
@@ -44,6 +46,16 @@ type HistoryTerm struct {
 	// Unprotected is true if Loss does not cover canceled commits, because the primary that this term
 	// replaced in a failover did not protect them.
 	Unprotected bool `json:"canceled_commits_unprotected,omitempty"`
+	// Outages lists those that ended in this term. Only recent terms keep them.
+	Outages []HistoryOutage `json:"outages,omitempty"`
+}
+
+// HistoryOutage describes a period in which clients could not commit.
+type HistoryOutage struct {
+	From    time.Time `json:"from"` // the last known write
+	To      time.Time `json:"to"`
+	Seconds float64   `json:"seconds"`
+	Reason  string    `json:"reason"` // "" if the primary failed without giving one
 }
 
 // HistoryLoss describes the commits that may have been lost when a term started.
@@ -69,11 +81,14 @@ func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 	for _, g := range records.Generation.Value.Chain() {
 		replacements[g.Term] = g.Cause
 	}
-	for i, t := range records.History.Value {
+	for i, t := range records.HistoryWithOutages() {
 		term := HistoryTerm{
 			ID: t.ID, Since: t.At, Primary: t.Primary, Timeline: t.Timeline, Parent: t.Parent, SwitchLSN: t.SwitchAt,
 			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: inspect.Report(t.Report),
 			LostSlots: strings.Fields(strings.ReplaceAll(t.LostSlots, ",", "")),
+		}
+		for _, o := range t.Outages {
+			term.Outages = append(term.Outages, HistoryOutage{From: o.From, To: o.To, Seconds: o.To.Sub(o.From).Seconds(), Reason: o.Why})
 		}
 		if t.Cause == stored.CauseFailover || t.Cause == stored.CauseOperator {
 			term.Unprotected = !t.Protected && (i == 0 || records.History.Value[i-1].Primary != t.Primary)
@@ -118,14 +133,24 @@ func buildLoss(l *record.Loss) *HistoryLoss {
 	return built
 }
 
-// WriteHistory writes the history as text: a table of terms, followed by the election reports.
+// WriteHistory writes the history as text: a table of terms, the outages, and the election reports.
 func WriteHistory(w io.Writer, p History) error {
 	var text strings.Builder
 	rows := [][]string{{"TERM", "SINCE", "PRIMARY", "TIMELINE", "SWITCH POINT", "CAUSE", "LOSS"}}
+	outages := [][]string{{"LAST WRITE", "WRITES RESUMED", "DURATION", "TERM", "REASON"}}
 	for i, t := range p.Terms {
 		cause := cmp.Or(t.Replacement, cmp.Or(t.Cause, "unknown"))
 		if t.Cause == string(stored.CauseFailover) && i > 0 && p.Terms[i-1].Primary == t.Primary {
 			cause = "restart" // The same node won the election again.
+		}
+		for k, o := range t.Outages {
+			reason := oneLine(o.Reason)
+			if reason == "" && k == 0 && t.Cause != string(stored.CauseCreated) { // The term began with this outage.
+				reason = cause
+			}
+			outages = append(outages, []string{
+				clusterstate.Time(o.From), clusterstate.Time(o.To), fmt.Sprintf("%.1fs", o.Seconds), fmt.Sprint(t.ID), cmp.Or(reason, "-"),
+			})
 		}
 		begins := "-"
 		switch {
@@ -149,6 +174,10 @@ func WriteHistory(w io.Writer, p History) error {
 		})
 	}
 	columns(&text, rows)
+	if len(outages) > 1 {
+		heading(&text, "outages")
+		columns(&text, outages)
+	}
 	for _, t := range p.Terms {
 		if t.Report != nil {
 			heading(&text, fmt.Sprintf("term %d", t.ID))
@@ -194,7 +223,11 @@ func writeReport(text *strings.Builder, r view.Report) {
 		{"started", fmt.Sprintf("%s by %s", cmp.Or(r.Opened, "at an unknown time"), cmp.Or(r.Manager, "an unknown node"))},
 		{"reason", fmt.Sprintf("%s (%s)", cmp.Or(oneLine(r.Why), "not recorded"), cmp.Or(r.Cause, "unknown"))},
 	}
-	rows = append(rows, []string{"result", fmt.Sprintf("%s (%s; %s required)", oneLine(r.Because), r.Choice, count(r.Needed, "vote"))})
+	required := count(r.Needed, "vote") + " required"
+	if votes := slices.DeleteFunc(slices.Clone(r.Ballots), func(b view.Ballot) bool { return b.Verdict == "missing" }); len(votes) < r.Needed {
+		required += " unless the former primary votes, which has every commit"
+	}
+	rows = append(rows, []string{"result", fmt.Sprintf("%s (%s; %s)", oneLine(r.Because), r.Choice, required)})
 	if r.By != "" {
 		rows = append(rows, []string{"operator", r.By})
 	}

@@ -169,6 +169,9 @@ func lagText(n *view.Node) string {
 	if n.LagSeconds > 0 {
 		text += ", " + (time.Duration(n.LagSeconds) * time.Second).String()
 	}
+	if n.LagSeconds > 0 && n.Replayed != 0 && n.Received > n.Replayed {
+		text += " (" + clusterstate.SizeText(uint64(n.Received-n.Replayed)) + " to replay)"
+	}
 	return text
 }
 

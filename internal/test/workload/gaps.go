@@ -1,6 +1,8 @@
 package workload
 
 import (
+	"cmp"
+	"slices"
 	"sync"
 	"time"
 )
@@ -106,4 +108,47 @@ func (g *Gaps) Last() (time.Duration, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.last, g.started
+}
+
+// Comparison is the length of an outage as clients saw it and as pghad has reported it.
+type Comparison struct {
+	From           time.Duration
+	Seen, Reported time.Duration
+}
+
+// Agrees reports whether the lengths differ by at most 3 s or 10%, whichever is more.
+func (c Comparison) Agrees() bool {
+	return (c.Seen - c.Reported).Abs() <= max(3*time.Second, c.Seen/10)
+}
+
+// CompareOutages pairs the gaps that clients saw with the reported outages. Those that overlap count as
+// one, because either side may have seen a single write in between.
+func CompareOutages(seen, reported []Gap) (all []Comparison) {
+	type entry struct {
+		Gap
+
+		isSeen bool
+	}
+	var entries []entry
+	for _, gap := range seen {
+		entries = append(entries, entry{gap, true})
+	}
+	for _, gap := range reported {
+		entries = append(entries, entry{gap, false})
+	}
+	slices.SortFunc(entries, func(a, b entry) int { return cmp.Compare(a.From, b.From) })
+	var end time.Duration
+	for i, e := range entries {
+		if i == 0 || e.From >= end {
+			all = append(all, Comparison{From: e.From})
+			end = e.To
+		}
+		end = max(end, e.To)
+		if last := &all[len(all)-1]; e.isSeen {
+			last.Seen += e.Length()
+		} else {
+			last.Reported += e.Length()
+		}
+	}
+	return all
 }

@@ -68,6 +68,19 @@ func (a *application) commitsSince(start time.Time) (times []time.Duration) {
 	return times
 }
 
+// gapsSince returns the pauses between the commits, relative to start, that its own pace does not explain.
+func (a *application) gapsSince(start time.Time) (gaps []workload.Gap) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for i := 1; i < len(a.commits); i++ {
+		gap := workload.Gap{From: a.commits[i-1].acknowledged.Sub(start), To: a.commits[i].acknowledged.Sub(start)}
+		if gap.To > 0 && gap.Length() > 2*commitInterval {
+			gaps = append(gaps, gap)
+		}
+	}
+	return gaps
+}
+
 // watch updates a period until done returns true. If an outage that a rule limits is in progress
 // then, it continues until the outage ends or is clearly too long.
 func (a *application) watch(ctx context.Context, p *period, start time.Time, done func() bool) error {

@@ -173,6 +173,10 @@ type term struct {
 	Cause     string         `json:"cause"`
 	Loss      map[string]any `json:"loss"`
 	LostSlots []string       `json:"lost_slots"`
+	Outages   []struct {
+		From time.Time `json:"from"`
+		To   time.Time `json:"to"`
+	} `json:"outages"`
 }
 
 func (c *cluster) history(ctx context.Context) ([]term, error) {

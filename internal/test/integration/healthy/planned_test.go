@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/prove"
+	"github.com/pghad/pghad/internal/test/workload"
 )
 
 var (
@@ -107,6 +108,7 @@ type operation struct {
 	*trial
 	cell
 
+	began             time.Time
 	primary           string   // when the case began
 	replicas          []string // those whose hosts are up
 	targets           []string // the nodes that the action stops, with the primary last
@@ -145,6 +147,7 @@ func (o *operation) carryOut(ctx context.Context) error {
 	if err := o.takeBaseline(ctx); err != nil {
 		return err
 	}
+	o.began = time.Now()
 	o.logf("applying the condition; the primary is %s", o.primary)
 	if err := o.under.apply(o, ctx); err != nil {
 		return fmt.Errorf("could not apply the condition: %w", err)
@@ -245,7 +248,31 @@ func (o *operation) inspectHealed(ctx context.Context) (err error) {
 	o.require(ruleSlots, o.eventually(ctx, func(ctx context.Context, _ *node) error {
 		return replicasUseSlots(ctx, primary)
 	}))
+	o.require(ruleReport, o.within(ctx, 10*time.Second, func(ctx context.Context, _ *node) error { return o.compareOutages(ctx) }))
 	return o.inspectArchive(ctx, primary)
+}
+
+// compareOutages checks the outages in the history against the application's commits.
+func (o *operation) compareOutages(ctx context.Context) (err error) {
+	terms, err := o.history(ctx)
+	if err != nil {
+		return err
+	}
+	var reported []workload.Gap
+	for _, t := range terms {
+		for _, outage := range t.Outages {
+			if outage.To.After(o.began) {
+				reported = append(reported, workload.Gap{From: outage.From.Sub(o.began), To: outage.To.Sub(o.began)})
+			}
+		}
+	}
+	o.seen.outages = workload.CompareOutages(o.app.gapsSince(o.began), reported)
+	for _, c := range o.seen.outages {
+		if !c.Agrees() {
+			return fmt.Errorf("the application could not write for %s, but the history has %s", c.Seen, c.Reported)
+		}
+	}
+	return nil
 }
 
 func replicasUseSlots(ctx context.Context, primary *node) error {
@@ -309,6 +336,9 @@ func (r *cellResult) String() string {
 	}
 	for _, c := range r.seen.commands {
 		parts = append(parts, fmt.Sprintf("exit code %d", c.exitCode))
+	}
+	for _, c := range r.seen.outages {
+		parts = append(parts, fmt.Sprintf("outage of %.1fs, reported as %.1fs", c.Seen.Seconds(), c.Reported.Seconds()))
 	}
 	if r.err != nil {
 		parts = append(parts, r.err.Error())

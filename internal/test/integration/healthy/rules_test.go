@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/workload"
 )
 
 // The rules for a planned action.
@@ -19,6 +21,7 @@ const (
 	ruleSlots               // a slot survives, or the history reports that it was left behind
 	ruleArchive             // the archive has no gap, and a clean shutdown completes it
 	ruleClient              // the application can write whenever PostgreSQL can serve it
+	ruleReport              // the history has the outages that the application saw
 )
 
 // The output of pg_controldata.
@@ -36,6 +39,7 @@ type evidence struct {
 	starts        map[string][]string // each server's state in pg_controldata before each of its starts
 	terms         []term              // those that began during the case
 	commands      []commandResult
+	outages       []workload.Comparison
 	consumerErr   error // why the consumer did not continue on the original primary
 	healErr       error // if set, after and terms are unknown
 	failures      []violation
