@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/requests"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/decide/role"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -271,7 +273,11 @@ func (n *Node) restartAfterUpdate(ctx context.Context, v observation, plan role.
 	if n.settings.ManualRestart || !n.fitness.evidence.RestartHelps(v.server) || n.requests.now() != nil {
 		return
 	}
-	request, isDue := n.afterUpdate.Next(n.cfg.Name, v.records, n.requestView(v, plan))
+	leads := n.leader.active() || v.records.StandbyLeader.Holder == n.cfg.Name
+	othersPending := slices.ContainsFunc(v.records.Members, func(h stored.Host) bool {
+		return h.Name != n.cfg.Name && slices.Contains(h.Value.Pending, stored.PendingBinaries)
+	})
+	request, isDue := n.afterUpdate.Next(n.requestView(v, plan), leads && othersPending)
 	if isDue && n.requests.put(&operatorRequest{Request: request}) == nil {
 		n.cfg.Logger.WarnContext(ctx, "restarting PostgreSQL after an update of its binaries", "reason", n.fitnessRecord().LoadProblem)
 	}

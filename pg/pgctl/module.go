@@ -115,7 +115,6 @@ func (p *server) moduleError(cause error) error {
 func (p *server) findModule(ctx context.Context, dir string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, moduleTimeout)
 	defer cancel()
-	defer os.RemoveAll(dir) //nolint:errcheck // the next call reuses the directory
 	var failure error
 	for _, path := range p.moduleCandidates() {
 		err := p.trials.LoadModule(ctx, dir, p.cfg.DataDir, path)

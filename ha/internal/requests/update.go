@@ -1,10 +1,8 @@
 package requests
 
 import (
-	"slices"
 	"time"
 
-	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -19,9 +17,9 @@ type AfterUpdate struct {
 	stopped    uint64    // the last server that a restart has tried to stop
 }
 
-// Next returns the restart for the named node, and whether it is due. Call it only while a restart is
-// known to help.
-func (u *AfterUpdate) Next(node string, records stored.Cluster, v View) (request Request, isDue bool) {
+// Next returns the restart, and whether it is due. Call it only while a restart is known to help. The
+// replicasPending argument is true on a leader whose replicas still run replaced binaries.
+func (u *AfterUpdate) Next(v View, replicasPending bool) (request Request, isDue bool) {
 	request = Request{Pending: true}
 	// One attempt is enough. A server that has survived it needs an operator.
 	if v.Server.Generation == u.stopped {
@@ -34,11 +32,7 @@ func (u *AfterUpdate) Next(node string, records stored.Cluster, v View) (request
 		u.since = v.Now
 	}
 	// The replicas go first, so that a failover during the leader's restart finds working servers.
-	leads := node == v.Leader || node == records.StandbyLeader.Holder
-	othersPending := slices.ContainsFunc(records.Members, func(h stored.Host) bool {
-		return h.Name != node && slices.Contains(h.Value.Pending, stored.PendingBinaries)
-	})
-	waits := leads && othersPending && v.Now.Sub(u.since) < replicasFirst
+	waits := replicasPending && v.Now.Sub(u.since) < replicasFirst
 	return request, !isRefused && !waits
 }
 

@@ -33,13 +33,15 @@ func TestWhyWithoutStore(t *testing.T) {
 		t.Cleanup(server.Close)
 		return server.Listener.Addr().String()
 	}
-	const answer = `{"scope": %q, "verdict": {"text": %q, "details": ["It was so at 03:00."]}, "members": [{"name": "b", "role": "leader", "api_url": "http://%s/patroni"}]}`
-	primary := node(fmt.Sprintf(answer, "orders", "Accepting writes. Primary: b, which is running without the store.", ""))
-	replica := node(fmt.Sprintf(answer, "orders", "It is not known here.", primary))
-	alone := node(fmt.Sprintf(answer, "orders", "It is not known here.", "127.0.0.1:1"))
-	another := node(fmt.Sprintf(answer, "stock", "Writes are accepted.", ""))
+	const answer = `{"scope": %q, "verdict": {"code": %q, "text": %q, "details": ["It was so at 03:00."]}, "members": [{"name": "b", "role": "leader", "api_url": "http://%s/patroni"}]}`
+	primary := node(fmt.Sprintf(answer, "orders", "accepting", "Accepting writes. Primary: b, which is running without the store.", ""))
+	replica := node(fmt.Sprintf(answer, "orders", "unreported", "It is not known here.", primary))
+	alone := node(fmt.Sprintf(answer, "orders", "unreported", "It is not known here.", "127.0.0.1:1"))
+	deposed := node(fmt.Sprintf(answer, "orders", "closed", "Not accepting writes.", primary))
+	another := node(fmt.Sprintf(answer, "stock", "accepting", "Writes are accepted.", ""))
 	for name, tt := range map[string]struct{ api, want string }{
 		"primary responds":         {replica, "The store is unavailable. Status according to b:\n  Accepting writes. Primary: b, which is running without the store.\n  It was so at 03:00.\npghad: "},
+		"successor responds":       {deposed, "The store is unavailable. Status according to b:\n  Accepting writes. Primary: b, which is running without the store.\n  It was so at 03:00.\npghad: "},
 		"primary does not respond": {alone, "The store is unavailable. Status according to a:\n  It is not known here.\n  It was so at 03:00.\npghad: "},
 		"node of another cluster":  {another, "pghad: "},
 		"no local agent":           {"127.0.0.1:1", "pghad: "},

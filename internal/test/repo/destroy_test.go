@@ -46,8 +46,8 @@ var unchecked = map[string]struct{ calls, reason string }{
 
 	// These packages implement the destructive methods; their callers perform the check.
 	"pg":                           {"Clone:1 CloneBeside:1 GiveUp:1 Rewind:1 RewindBeside:1 TakeBack:1", "Trace only forwards the calls"},
-	"pg/pgctl":                     {"Clone:1 RemoveAll:3 Rename:2 Rewind:1", "Rewind and Clone; scratch directories; saved diverged WAL; fetched WAL"},
-	"pg/pgctl/internal/trial":      {"RemoveAll:2", "the scratch directory of a trial"},
+	"pg/pgctl":                     {"Clone:1 RemoveAll:2 Rename:2 Rewind:1", "Rewind and Clone; scratch directories; saved diverged WAL; fetched WAL"},
+	"pg/pgctl/internal/trial":      {"RemoveAll:3", "the scratch directory of a trial"},
 	"pg/pgctl/internal/witness":    {"RemoveAll:1 Rename:6", "the clone of a witness, and the WAL that it retains"},
 	"internal/postgres/former":     {"DeleteTablespaceVersion:1 MoveContent:1 RemoveAll:5 RemoveContent:2 Rename:2", "former.Keeper"},
 	"internal/postgres/host":       {"RemoveAll:2 RemoveContent:1 Rename:3", "file operations"},

@@ -36,7 +36,7 @@ var (
 // the decisions of the leaf packages.
 var (
 	pureLeaves = []string{"./ha/quorum", "./internal/decide/election", "./internal/decide/switchover", "./internal/decide/rejoin", "./ha/role", "./internal/decide/role", "./internal/decide/cascade", "./ha/internal/retry", "./internal/zones"}
-	onRecords  = []string{"./ha/internal/publish", "./ha/internal/slots"}
+	onRecords  = []string{"./ha/internal/outage", "./ha/internal/publish", "./ha/internal/slots"}
 	pure       = slices.Concat(pureLeaves, onRecords, []string{"./ha/internal/lead", "./ha/internal/follow", "./ha/internal/requests", "./ha/internal/standby"})
 )
 

@@ -120,7 +120,6 @@ func (f *Checker) findLibraries(ctx context.Context, parameters map[string]strin
 // whether the installed binaries start and load one of them.
 func (f *Checker) loadLibraries(ctx context.Context, parameters map[string]string) (problems []string, restartHelps bool, _ error) {
 	dir := filepath.Join(f.Config.StateDir, "try-binaries")
-	defer os.RemoveAll(dir) //nolint:errcheck // the next call reuses the directory
 	parameters = f.withAbsolutePaths(parameters)
 	// A start does not depend on pghad's module, so neither do the trials.
 	parameters["shared_preload_libraries"] = conf.WithModule(parameters["shared_preload_libraries"], "")

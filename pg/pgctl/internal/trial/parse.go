@@ -67,10 +67,11 @@ func (r Runner) LoadModule(ctx context.Context, dir, like, path string) error {
 
 // LoadLibrary loads a library in a scratch postmaster, which then exits because it has nothing to listen on.
 // Of the parameters, it uses shared_preload_libraries and dynamic_library_path. It creates the scratch
-// directory dir from the data directory like, and does not remove it.
+// directory dir from the data directory like, and removes it afterward.
 func (r Runner) LoadLibrary(ctx context.Context, dir, like, path string, parameters map[string]string) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	defer os.RemoveAll(dir) //nolint:errcheck // the next call reuses the directory
 	libraries := pgquote.Identifier(path)
 	if earlier := strings.TrimSpace(parameters["shared_preload_libraries"]); earlier != "" {
 		libraries = earlier + "," + libraries
