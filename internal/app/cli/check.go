@@ -40,12 +40,12 @@ prevent the node from running go to standard error, and the exit code is 2. If t
 error is an unreachable store, the exit code is 3. Embedded etcd that does not respond
 causes only a warning, because it starts with the nodes.
 
-With --archive, check instead tests the WAL archive, on the primary's host. It completes
-a segment, waits until PostgreSQL has archived it, fetches it with
-backup.restore_command, and compares the two. It then verifies that the archive has a
-history file for every timeline ID up to the primary's and none for the next, and
-archives those that are missing. The exit code is 1 if this server cannot archive yet,
-and 3 if the test fails.`,
+With --archive, check instead tests the WAL archive. On the primary, it completes a
+segment, waits until PostgreSQL has archived it, fetches it with backup.restore_command,
+and compares the two. It then verifies that the archive has a history file for every
+timeline ID up to the primary's and none for the next, and archives those that are
+missing. On a replica, it only fetches the last archived segment. The exit code is 1 if
+this server cannot archive yet, and 3 if the test fails.`,
 		Example: "  pghad check\n  pghad check --archive",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -81,17 +81,20 @@ and 3 if the test fails.`,
 func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s (--timeout)", timeout))
 	defer cancel()
-	segment, err := preflight.CheckArchive(ctx, cfg)
+	tested, err := preflight.CheckArchive(ctx, cfg)
 	if errors.Is(err, errors.ErrUnsupported) {
 		return task.Refused(err)
 	}
 	if err != nil {
 		return err
 	}
-	if err := a.print("WAL segment " + segment + " was archived, fetched back and found identical\n"); err != nil {
+	if tested.OnStandby {
+		return a.print("WAL segment " + tested.Segment + " was fetched from the archive; only the primary can test the archive command\n")
+	}
+	if err := a.print("WAL segment " + tested.Segment + " was archived, fetched back and found identical\n"); err != nil {
 		return err
 	}
-	added, err := preflight.RepairArchiveTimelines(ctx, cfg, segment)
+	added, err := preflight.RepairArchiveTimelines(ctx, cfg, tested.Segment)
 	for _, timeline := range added {
 		fmt.Fprintf(a.Out, "archived the missing history file of timeline %d\n", timeline)
 	}

@@ -2,8 +2,6 @@ package preflight
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
@@ -23,17 +21,8 @@ func checkArchivePrograms(ctx context.Context, cfg *config.Config) error {
 	return nil
 }
 
-// CheckArchive is TestArchive for a caller that needs a primary.
-func CheckArchive(ctx context.Context, cfg *config.Config) (segment string, _ error) {
-	result, err := TestArchive(ctx, cfg)
-	if result.OnStandby {
-		return "", fmt.Errorf("%w on a replica; run the command on the primary", errors.ErrUnsupported)
-	}
-	return result.Segment, err
-}
-
-// TestArchive tests the archive from the local server; see servercheck.Inspector.CheckArchive.
-func TestArchive(ctx context.Context, cfg *config.Config) (none servercheck.ArchiveTest, _ error) {
+// CheckArchive tests the archive from the local server; see servercheck.Inspector.CheckArchive.
+func CheckArchive(ctx context.Context, cfg *config.Config) (none servercheck.ArchiveTest, _ error) {
 	switch {
 	case cfg.Witness.Enabled:
 		return none, cfg.Problem("witness.enabled", "is set, and a witness archives nothing; run the command on a database server")
