@@ -65,7 +65,7 @@ type HandlerConfig struct {
 	// Server restarts and re-clones the node's PostgreSQL server. If it is nil, those endpoints do
 	// not exist.
 	Server ServerKeeper
-	// Reload makes the node reload its configuration. It must not block. If it is nil, POST /reload
+	// Reload makes the node reload its configuration. The response waits for it. If it is nil, POST /reload
 	// does not exist.
 	Reload func()
 	// CheckReload returns an error if a reload would fail, for example because the file is invalid.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
@@ -37,9 +38,10 @@ func (f *bundleFlags) installer(a *app) (*setup.Installer, error) {
 
 func (a *app) bundle() *cobra.Command {
 	var (
-		flags   bundleFlags
-		witness bool
-		zone    string
+		flags    bundleFlags
+		witness  bool
+		zone     string
+		ifAbsent bool
 	)
 	cmd := &cobra.Command{
 		Use:   "bundle NODE[=ADDRESS]",
@@ -61,8 +63,11 @@ is lost, see pghad rotate ca.`,
 			"  sudo pghad bundle w=10.2.0.11 --witness --zone third",
 		Args: oneArgument("the node, such as n2, or n4=10.0.0.14 for a new node"),
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		a.begun = true
+	flags.add(cmd)
+	cmd.Flags().BoolVar(&witness, "witness", false, "make the new node a witness, which stores only WAL and never becomes the primary")
+	cmd.Flags().BoolVar(&ifAbsent, "if-absent", false, "do nothing if the cluster already has the node, at that address and in that zone")
+	cmd.Flags().StringVar(&zone, "zone", "", "`ZONE` of the node, such as its data center; also changes the zone of an existing node")
+	return a.changes(cmd, func(ctx context.Context, args []string) (*setup.Bundled, error) {
 		name, address, _ := strings.Cut(args[0], "=")
 		var placement setup.Placement
 		if cmd.Flags().Changed("witness") {
@@ -70,20 +75,16 @@ is lost, see pghad rotate ca.`,
 		}
 		if cmd.Flags().Changed("zone") {
 			if err := record.ValidName("zone", zone); err != nil {
-				return task.Usage(fmt.Errorf("invalid --zone: %w", err))
+				return nil, task.Usage(fmt.Errorf("invalid --zone: %w", err))
 			}
 			placement.Zone = zone
 		}
 		installer, err := flags.installer(a)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		return installer.Bundle(cmd.Context(), setup.Node{Name: name, Address: address}, placement)
-	}
-	flags.add(cmd)
-	cmd.Flags().BoolVar(&witness, "witness", false, "make the new node a witness, which stores only WAL and never becomes the primary")
-	cmd.Flags().StringVar(&zone, "zone", "", "`ZONE` of the node, such as its data center; also changes the zone of an existing node")
-	return cmd
+		return installer.Bundle(ctx, setup.Node{Name: name, Address: address}, placement, ifAbsent)
+	})
 }
 
 func addSSHFlag(cmd *cobra.Command, value *bool) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/daemon"
+	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/setup"
 	"github.com/pghad/pghad/internal/app/task"
@@ -48,37 +49,74 @@ missing. On a replica, it only fetches the last archived segment. The exit code 
 this server cannot archive yet, and 3 if the test fails.`,
 		Example: "  pghad check\n  pghad check --archive",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			cfg, err := config.LoadContext(cmd.Context(), config.Options{File: a.configFile(file), Env: a.Env})
-			if err != nil {
-				return err
-			}
-			if archive {
-				return a.checkArchive(cmd.Context(), cfg, timeout)
-			}
-			logger, _ := daemon.NewLogger(a.Err, config.Log{Level: "error"})
-			setup.Place{File: cfg.File()}.UseStackLimit(cmd.Context())
-			warnings, err := preflight.Check(cmd.Context(), cfg, logger)
-			for _, warning := range warnings {
-				fmt.Fprintln(a.Out, "warning: "+warning.String())
-			}
-			if errors.Is(err, preflight.ErrStoreUnavailable) {
-				return task.Failed(err)
-			}
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(a.Out, "node %s of cluster %s can run\n", cfg.Node, cfg.Cluster)
-			return nil
-		}),
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp)
 	cmd.Flags().BoolVar(&archive, "archive", false, "archive a WAL segment, fetch it back, and check the timelines in the archive")
 	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` of the test with --archive")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*checked, error) {
+		cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(file), Env: a.Env})
+		if err != nil {
+			return nil, err
+		}
+		result := &checked{Node: cfg.Node, Warnings: []finding{}, Errors: []finding{}}
+		if archive {
+			err = a.checkArchive(ctx, cfg, timeout, result)
+		} else {
+			err = a.checkNode(ctx, cfg, result)
+		}
+		result.addError(err)
+		return result, err
+	})
 }
 
-func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time.Duration) error {
+// checked is the output of check -o json. The JSON format is stable.
+type checked struct {
+	task.Change           // only --archive changes something
+	Node        string    `json:"node"`
+	Warnings    []finding `json:"warnings"`
+	Errors      []finding `json:"errors"`
+}
+
+// finding is a config.Problem in the output of check.
+type finding struct {
+	Where    string `json:"where,omitempty"`
+	Key      string `json:"key,omitempty"`
+	Sentence string `json:"text"`
+}
+
+// Text is empty, because the checks print their text as they proceed.
+func (*checked) Text() string { return "" }
+
+func (c *checked) addError(err error) {
+	invalid, isInvalid := errors.AsType[*config.Error](err)
+	switch {
+	case isInvalid:
+		for _, problem := range invalid.Problems {
+			c.Errors = append(c.Errors, finding(problem))
+		}
+	case err != nil:
+		c.Errors = append(c.Errors, finding{Sentence: err.Error()})
+	}
+}
+
+func (a *app) checkNode(ctx context.Context, cfg *config.Config, result *checked) error {
+	logger, _ := daemon.NewLogger(a.Err, config.Log{Level: "error"})
+	setup.Place{File: cfg.File()}.UseStackLimit(ctx)
+	warnings, err := preflight.Check(ctx, cfg, logger)
+	for _, warning := range append(warnings, embedded.EndpointWarnings(cfg)...) {
+		result.Warnings = append(result.Warnings, finding(warning))
+		err = errors.Join(err, a.printEarly("warning: "+warning.String()+"\n"))
+	}
+	if errors.Is(err, preflight.ErrStoreUnavailable) {
+		return task.Failed(err)
+	}
+	if err != nil {
+		return err
+	}
+	return a.printEarly(fmt.Sprintf("node %s of cluster %s can run\n", cfg.Node, cfg.Cluster))
+}
+
+func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time.Duration, result *checked) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %s (--timeout)", timeout))
 	defer cancel()
 	tested, err := preflight.CheckArchive(ctx, cfg)
@@ -89,17 +127,18 @@ func (a *app) checkArchive(ctx context.Context, cfg *config.Config, timeout time
 		return err
 	}
 	if tested.OnStandby {
-		return a.print("WAL segment " + tested.Segment + " was fetched from the archive; only the primary can test the archive command\n")
+		return a.printEarly("WAL segment " + tested.Segment + " was fetched from the archive; only the primary can test the archive command\n")
 	}
-	if err := a.print("WAL segment " + tested.Segment + " was archived, fetched back and found identical\n"); err != nil {
+	if err := a.printEarly("WAL segment " + tested.Segment + " was archived, fetched back and found identical\n"); err != nil {
 		return err
 	}
 	added, err := preflight.RepairArchiveTimelines(ctx, cfg, tested.Segment)
+	result.Changed = len(added) > 0
 	for _, timeline := range added {
-		fmt.Fprintf(a.Out, "archived the missing history file of timeline %d\n", timeline)
+		err = errors.Join(err, a.printEarly(fmt.Sprintf("archived the missing history file of timeline %d\n", timeline)))
 	}
 	if err != nil {
 		return err
 	}
-	return a.print("the history files in the archive lead to the primary's timeline\n")
+	return a.printEarly("the history files in the archive lead to the primary's timeline\n")
 }

@@ -69,10 +69,10 @@ Commands locate the cluster through the configuration file of any node: the file
 given by -c or PGHAD_CONFIG, or else /etc/pghad.yaml. On a host without such a
 file, use --dcs URL and --cluster NAME. The commands restart, reload, reinit, upgrade
 and restore contact the nodes directly, so they also need the REST API credentials
-(api.*). They print their result as text, regardless of --output.
+(api.*).
 
 Exit codes: 0 success, 1 refused (nothing was changed), 2 usage or configuration
-error, 3 failed or unreachable, 4 outcome unknown.`,
+error, 3 failed or unreachable, 4 outcome unknown, 5 a dry run found differences.`,
 		SilenceErrors:     true,
 		SilenceUsage:      true,
 		Version:           daemon.Version(),
@@ -91,7 +91,7 @@ error, 3 failed or unreachable, 4 outcome unknown.`,
 	root.AddCommand(
 		a.demo(), a.demoEtcd(), a.run(), a.check(), a.installModule(),
 		a.showConfig(), a.editConfig(),
-		a.list(), a.topology(), a.why(), a.history(), a.report(),
+		a.list(), a.topology(), a.why(), a.wait(), a.history(), a.report(),
 		a.switchover(), a.restart(), a.reload(), a.reinit(), a.failover(),
 		a.promoteCluster(), a.demoteCluster(), a.rebuildRecords(), a.remove(),
 		a.upgrade(), a.restore(), a.openCopy(), a.forget(), a.store(), a.maintenance(),

@@ -77,7 +77,7 @@ func (a *app) ask(ctx context.Context, prompt string, refuses func(answer string
 // by returns the user@host that is recorded as the author of a change.
 func (a *app) by() string {
 	host, _ := os.Hostname() // It is empty after an error.
-	return cmp.Or(task.Getenv(a.Env, "USER"), "unknown") + "@" + cmp.Or(host, "unknown")
+	return cmp.Or(task.Getenv(a.Env, "SUDO_USER"), task.Getenv(a.Env, "USER"), "unknown") + "@" + cmp.Or(host, "unknown")
 }
 
 // ui implements task.UI on the streams of an invocation.

@@ -53,9 +53,8 @@ A value from ALTER SYSTEM takes precedence over the cluster-wide configuration. 
 		Example: `  pghad edit-config
   pghad edit-config --cluster orders --set mode=async --set postgres.parameters.work_mem=64MB --wait
   pghad edit-config --unset postgres.parameters.work_mem --yes
-  pghad edit-config --replace cluster.yaml`,
+  pghad edit-config --replace cluster.yaml --dry-run`,
 		Args: cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error { return a.runEditConfig(cmd.Context(), flags) }),
 	}
 	flags.add(cmd)
 	cmd.Flags().VarP(settingFlag{set: &flags.Set}, "set", "s", "set `KEY=VALUE` (KEY.NAME=VALUE for a map entry); can be repeated")
@@ -63,9 +62,16 @@ A value from ALTER SYSTEM takes precedence over the cluster-wide configuration. 
 	cmd.Flags().StringArrayVar(&flags.Unset, "unset", nil, "remove `KEY`, before applying any --set; can be repeated")
 	cmd.Flags().StringVar(&flags.Replace, "replace", "", "replace the whole cluster-wide configuration with `FILE` (- for standard input)")
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&flags.DryRun, "dry-run", false, "only validate, and print the differences; the exit code is 5 if there are any")
 	cmd.Flags().BoolVar(&flags.Wait, "wait", false, "wait until every running node has applied the change or reported an error")
 	addDuration(cmd.Flags(), &flags.Timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; defaults to the TTL plus the election timeout")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*clusterconfig.Edited, error) {
+		result, err := a.runEditConfig(ctx, flags)
+		if result != nil && err != nil && !a.json { // The text has the differences, or the state of each node.
+			err = errors.Join(a.print(result.Text()), err)
+		}
+		return result, err
+	})
 }
 
 // settingFlag implements --set and --pg, which add to the same list. The first use of a flag from
@@ -93,22 +99,26 @@ func (f *editConfigFlags) check() error {
 		return checkTimeout(f.Timeout)
 	case f.Timeout > 0 && !f.Wait:
 		return task.Usage(errors.New("--timeout requires --wait"))
-	case f.Replace == "-" && !f.yes:
+	case f.DryRun && f.Wait:
+		return task.Usage(errors.New("--dry-run cannot be combined with --wait"))
+	case f.DryRun && f.Replace == "" && len(f.Set)+len(f.Unset) == 0:
+		return task.Usage(errors.New("--dry-run requires --set, --unset or --replace"))
+	case f.Replace == "-" && !f.yes && !f.DryRun:
 		return task.Usage(errors.New("--replace - requires --yes, because standard input is not available for confirmation"))
 	}
 	return nil
 }
 
-func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
+func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) (*clusterconfig.Edited, error) {
 	if err := flags.check(); err != nil {
-		return err
+		return nil, err
 	}
-	if err := a.checkCanConfirm(flags.yes); err != nil {
-		return err
+	if err := a.checkCanConfirm(flags.yes || flags.DryRun); err != nil {
+		return nil, err
 	}
 	c, o, err := a.openOperator(ctx, flags.clientFlags)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.close()
 	flags.Config = c.cfg
@@ -116,7 +126,5 @@ func (a *app) runEditConfig(ctx context.Context, flags editConfigFlags) error {
 	flags.In = a.In
 	flags.Err = a.Err
 	flags.Env = a.Env
-	result, err := clusterconfig.Edit(ctx, a.session(c, flags.yes), o, flags.EditOptions)
-	// The text is also printed after an error, because the change was written.
-	return errors.Join(a.printResult(result, nil), err)
+	return clusterconfig.Edit(ctx, a.session(c, flags.yes), o, flags.EditOptions)
 }

@@ -56,10 +56,10 @@ func TestEditConfig(t *testing.T) {
 timing.ttl takes effect on each node when pghad restarts.
 Warning: in async mode, a failover may lose acknowledged commits.
 `, got.err)
-	require.JSONEq(t, `{"version": 1, "changed": [
-		{"key": "postgres.parameters.work_mem", "before": "", "after": "\"64MB\"", "live": true},
-		{"key": "timing.ttl", "before": "", "after": "20s", "live": false},
-		{"key": "mode", "before": "", "after": "async", "live": true}],
+	require.JSONEq(t, `{"version": 1, "changed": true, "changes": [
+		{"key": "postgres.parameters.work_mem", "before": null, "after": "64MB", "needs_agent_restart": false},
+		{"key": "timing.ttl", "before": null, "after": "20s", "needs_agent_restart": true},
+		{"key": "mode", "before": null, "after": "async", "needs_agent_restart": false}],
 		"nodes": [{"name": "a", "version": 0}, {"name": "b", "version": 0}, {"name": "c", "version": 0}]}`, got.out)
 	held := s.Records().Config.Value
 	require.EqualValues(t, 1, held.Version)
@@ -104,7 +104,8 @@ Warning: in async mode, a failover may lose acknowledged commits.
 # node a has applied version 3; pending a restart of pghad: timing.ttl; pending a restart of PostgreSQL: max_connections
 # node b has applied version 2; version 3: it does not fit
 postgres:
-  parameters: {work_mem: "64MB"}
+  parameters:
+    work_mem: 64MB
 timing:
   ttl: 20s
 strict: false

@@ -54,9 +54,6 @@ Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration err
 3 failed or unreachable, 4 outcome unknown.`,
 		Example: "  pghad failover\n  pghad failover --depose\n  pghad failover --to db3 --allow-data-loss",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			return a.runFailover(cmd.Context(), flags)
-		}),
 	}
 	flags.add(cmd)
 	f := cmd.Flags()
@@ -66,12 +63,14 @@ Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration err
 	f.BoolVar(&flags.Depose, "depose", false, "stop the current primary if there is one, and elect another node")
 	f.BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	addDuration(f, &flags.Timeout, "timeout", 0, "maximum `DURATION` to wait for votes, and again for the new primary; defaults to twice the TTL plus the election timeout")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*roles.FailoverResult, error) {
+		return a.runFailover(ctx, flags)
+	})
 }
 
-func (a *app) runFailover(ctx context.Context, flags failoverFlags) error {
+func (a *app) runFailover(ctx context.Context, flags failoverFlags) (*roles.FailoverResult, error) {
 	if err := checkTimeout(flags.Timeout); err != nil {
-		return err
+		return nil, err
 	}
 	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*roles.FailoverResult, error) {
 		if err := a.checkCanConfirm(flags.yes); err != nil {

@@ -26,37 +26,39 @@ and create a new cluster with bootstrap_from: existing. A node from pghad init a
 the file may-bootstrap in its new state directory.`,
 		Example: "  pghad forget",
 		Args:    cobra.NoArgs,
-		RunE:    a.command(func(cmd *cobra.Command) error { return a.runForget(cmd.Context(), flags, yes) }),
 	}
 	flags.add(cmd)
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*storeadmin.Forgotten, error) {
+		return a.runForget(ctx, flags, yes)
+	})
 }
 
-func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) error {
+func (a *app) runForget(ctx context.Context, flags clientFlags, yes bool) (*storeadmin.Forgotten, error) {
 	if err := a.checkCanConfirm(yes); err != nil {
-		return err
+		return nil, err
 	}
 	c, o, err := a.openOperations(ctx, flags)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.close()
 	now, err := c.records(ctx)
 	if err != nil && ctx.Err() == nil && c.cfg.DCS.Type == config.StoreEmbedded {
 		cfg, err := config.LoadContext(ctx, config.Options{File: a.configFile(flags.file), Env: a.Env})
 		if err != nil {
-			return err
+			return nil, err
 		}
-		result, err := storeadmin.ForgetEmbedded(ctx, a.session(c, yes), cfg)
-		return a.printResult(result, err)
+		return storeadmin.ForgetEmbedded(ctx, a.session(c, yes), cfg)
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if c.missing(now) && !now.Config.Exists() && !now.Generation.Exists() {
-		return c.missingError()
+		if flags.cluster != "" { // Unlike the name in a node's file, this one may have a typo.
+			return nil, c.missingError()
+		}
+		return storeadmin.NothingToForget(c.cfg.Cluster), nil
 	}
-	result, err := storeadmin.Forget(ctx, a.session(c, yes), o, now)
-	return a.printResult(result, err)
+	return storeadmin.Forget(ctx, a.session(c, yes), o, now)
 }

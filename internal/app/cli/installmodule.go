@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"context"
+
 	"github.com/spf13/cobra"
 
+	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/postgres/bindir"
 	"github.com/pghad/pghad/internal/postgres/module"
 )
@@ -21,18 +24,17 @@ upgrade of pghad, and for each new major version. It needs a C compiler and the 
 headers. A running server loads the module at its next start.`,
 		Example: "  sudo pghad install-module\n  sudo pghad install-module --bin-dir /usr/lib/postgresql/18/bin",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			dir, err := bindir.Resolve(binDir, 0)
-			if err != nil {
-				return err
-			}
-			path, err := module.Install(cmd.Context(), dir)
-			if err != nil {
-				return err
-			}
-			return a.print("installed " + path + "\n")
-		}),
 	}
 	cmd.Flags().StringVar(&binDir, "bin-dir", "", "`DIRECTORY` of the PostgreSQL binaries (default: the newest installed version)")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
+		dir, err := bindir.Resolve(binDir, 0)
+		if err != nil {
+			return nil, err
+		}
+		path, err := module.Install(ctx, dir)
+		if err != nil {
+			return nil, err
+		}
+		return task.Changed("installed " + path + "\n"), nil
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/pghad/pghad/internal/app/handover"
 	"github.com/pghad/pghad/internal/app/leave"
 	"github.com/pghad/pghad/internal/app/setup"
+	"github.com/pghad/pghad/internal/app/task"
 )
 
 func (a *app) leave() *cobra.Command {
@@ -35,10 +36,11 @@ If the command is interrupted, its work continues in the background. Repeat it t
 the result. To take one replica out of a cluster, use pghad remove instead.`,
 		Example: "  sudo pghad leave",
 		Args:    cobra.NoArgs,
-		RunE:    a.command(func(cmd *cobra.Command) error { return a.runLeave(cmd.Context(), yes) }),
 	}
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not prompt for confirmation")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
+		return a.runLeave(ctx, yes)
+	})
 }
 
 // defaultPlace switches to the user postgres, and returns the place of the packaged systemd unit.
@@ -49,20 +51,20 @@ func (a *app) defaultPlace() (setup.Place, error) {
 	return a.place(placeFlags{file: setup.DefaultFile})
 }
 
-func (a *app) runLeave(ctx context.Context, yes bool) error {
+func (a *app) runLeave(ctx context.Context, yes bool) (*task.Result, error) {
 	if err := a.checkCanConfirm(yes); err != nil {
-		return err
+		return nil, err
 	}
 	departure, err := a.loadDeparture(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := departure.Perform(ctx, ui{app: a, yes: yes}); err != nil {
-		return err
+		return nil, err
 	}
-	return a.print(fmt.Sprintf("PostgreSQL runs under %s, with the configuration file %s.\n"+
+	return task.Changed(fmt.Sprintf("PostgreSQL runs under %s, with the configuration file %s.\n"+
 		"Run sudo pghad reset on the other hosts, whose copies are no longer updated, and stop any proxies.\n"+
-		"You can then remove the package of pghad.\n", departure.Service.Unit, departure.ConfigFile()))
+		"You can then remove the package of pghad.\n", departure.Service.Unit, departure.ConfigFile())), nil
 }
 
 func (a *app) loadDeparture(ctx context.Context) (*leave.Departure, error) {

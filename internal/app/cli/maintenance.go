@@ -50,14 +50,13 @@ failover, and pghad does not start or stop PostgreSQL. Each node applies the cha
 at its next check; with --wait, the command returns once all running nodes have
 confirmed it. If maintenance mode is already on, nothing changes.`,
 		Args: cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			return a.runMaintenance(cmd.Context(), flags, true)
-		}),
 	}
 	flags.add(cmd)
 	flags.addWait(cmd)
 	cmd.Flags().BoolP("yes", "y", false, "accepted for consistency with other commands; enable never asks for confirmation")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*roles.MaintenanceResult, error) {
+		return a.runMaintenance(ctx, flags, true)
+	})
 }
 
 func (a *app) maintenanceDisable() *cobra.Command {
@@ -74,15 +73,14 @@ Until then no node takes any action, because that server may still accept writes
 that node is stopped and cannot start by itself, because another node may be promoted
 immediately. The command refuses --force while that node is running.`,
 		Args: cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			return a.runMaintenance(cmd.Context(), flags, false)
-		}),
 	}
 	flags.add(cmd)
 	flags.addWait(cmd)
 	cmd.Flags().BoolVar(&flags.Force, "force", false, "do not wait for the last primary, which must be down")
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "with --force, do not ask for confirmation")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*roles.MaintenanceResult, error) {
+		return a.runMaintenance(ctx, flags, false)
+	})
 }
 
 func (a *app) maintenanceShow() *cobra.Command {
@@ -92,13 +90,13 @@ func (a *app) maintenanceShow() *cobra.Command {
 		Short: "Show whether maintenance mode is on, and which nodes have confirmed it",
 		Args:  cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
-			return a.operate(cmd.Context(), flags, func(c *client, o *admin.Operator) (*roles.Maintenance, error) {
+			return a.printResult(a.operate(cmd.Context(), flags, func(c *client, o *admin.Operator) (*roles.Maintenance, error) {
 				state, err := o.Maintenance(cmd.Context())
 				if err != nil {
 					return nil, c.words(cmd.Context(), err)
 				}
 				return &roles.Maintenance{MaintenanceState: state}, nil
-			})
+			}))
 		}),
 	}
 	flags.add(cmd)
@@ -110,17 +108,17 @@ func (f *maintenanceFlags) addWait(cmd *cobra.Command) {
 	addDuration(cmd.Flags(), &f.Timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; defaults to the TTL plus the election timeout")
 }
 
-func (a *app) runMaintenance(ctx context.Context, flags maintenanceFlags, on bool) error {
+func (a *app) runMaintenance(ctx context.Context, flags maintenanceFlags, on bool) (*roles.MaintenanceResult, error) {
 	if err := checkTimeout(flags.Timeout); err != nil {
-		return err
+		return nil, err
 	}
 	switch {
 	case flags.Timeout > 0 && !flags.Wait:
-		return task.Usage(errors.New("--timeout requires --wait"))
+		return nil, task.Usage(errors.New("--timeout requires --wait"))
 	case flags.yes && !flags.Force:
-		return task.Usage(errors.New("--yes requires --force"))
+		return nil, task.Usage(errors.New("--yes requires --force"))
 	}
-	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*roles.Maintenance, error) {
+	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*roles.MaintenanceResult, error) {
 		if err := a.checkCanConfirm(flags.yes || !flags.Force); err != nil {
 			return nil, err
 		}

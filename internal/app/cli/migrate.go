@@ -46,23 +46,24 @@ On the last node, --undo also deletes pghad's records of the cluster from the st
   pghad check
   systemctl disable --now patroni && systemctl enable --now pghad`,
 		Args: cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			switch {
-			case undo && from != "":
-				return task.Usage(errors.New("--from-patroni cannot be combined with --undo"))
-			case undo:
-				return a.undoMigration(cmd.Context(), file)
-			case from == "":
-				return task.Usage(errors.New("--from-patroni FILE is required"))
-			}
-			return a.translate(cmd.Context(), from, trusted)
-		}),
 	}
 	cmd.Flags().StringVar(&from, "from-patroni", "", "Patroni configuration `FILE` or directory (- for standard input)")
 	addTrustedNetworkFlag(cmd, &trusted)
 	cmd.Flags().BoolVar(&undo, "undo", false, "hand this node's server back to Patroni; pghad must be stopped on this node")
 	cmd.Flags().StringVarP(&file, "config", "c", "", fileHelp+"; used with --undo")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
+		switch {
+		case undo && from != "":
+			return nil, task.Usage(errors.New("--from-patroni cannot be combined with --undo"))
+		case undo:
+			return a.undoMigration(ctx, file)
+		case from == "":
+			return nil, task.Usage(errors.New("--from-patroni FILE is required"))
+		case a.json:
+			return nil, task.Usage(errors.New("--output requires --undo"))
+		}
+		return nil, a.translate(ctx, from, trusted)
+	})
 }
 
 // translate converts a Patroni configuration and prints the result.
@@ -98,21 +99,21 @@ func (a *app) translate(ctx context.Context, from string, trusted bool) error {
 }
 
 // undoMigration hands this node's server back to Patroni.
-func (a *app) undoMigration(ctx context.Context, file string) error {
+func (a *app) undoMigration(ctx context.Context, file string) (*task.Result, error) {
 	cfg, err := config.Load(config.Options{File: a.configFile(file), Env: a.Env})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	runs, err := daemon.GiveBack(ctx, cfg, slog.New(slog.DiscardHandler))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	state := "is still running"
 	if !runs {
 		state = "is not running (Patroni will start it after patronictl resume)"
 	}
-	return a.print("PostgreSQL " + state + "; start Patroni on this node: systemctl enable --now patroni\n" +
-		"when Patroni runs on all nodes: patronictl -c " + cfg.Existing.Patroni + " resume --wait\n")
+	return task.Changed("PostgreSQL " + state + "; start Patroni on this node: systemctl enable --now patroni\n" +
+		"when Patroni runs on all nodes: patronictl -c " + cfg.Existing.Patroni + " resume --wait\n"), nil
 }
 
 func addTrustedNetworkFlag(cmd *cobra.Command, trusted *bool) {

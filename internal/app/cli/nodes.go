@@ -33,19 +33,17 @@ systemctl reload pghad. PostgreSQL parameters that require a restart appear as p
 in pghad list. pghad settings that require a restart are listed in the node's log.
 
 The command stops at the first node whose file is invalid, or has a new access rule that
-the cluster-wide postgres.hba overrides. It does not wait for a node to apply the change,
-so check the node's log for the result.`,
+the cluster-wide postgres.hba overrides. If PostgreSQL rejects a change, the node keeps
+its settings, and its log has the reason.`,
 		Example: "  pghad reload\n  pghad reload orders-2",
-		RunE: func(cmd *cobra.Command, names []string) error {
-			a.begun = true
-			return a.onNodes(cmd.Context(), flags, false, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
-				return agents.Reload(ctx, names)
-			})
-		},
 	}
 	flags.addCommon(cmd)
 	cmd.Flags().Lookup("yes").Usage = "accepted for consistency with other commands; reload never asks for confirmation"
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, names []string) (*nodeadmin.Result, error) {
+		return a.onNodes(ctx, flags, false, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
+			return agents.Reload(ctx, names)
+		})
+	})
 }
 
 func (a *app) reinit() *cobra.Command {
@@ -70,41 +68,35 @@ witness discards its WAL and receives it again.
 
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
 		Example: "  pghad reinit orders-3",
-		RunE: func(cmd *cobra.Command, names []string) error {
-			a.begun = true
-			options.Unattended = flags.yes
-			return a.onNodes(cmd.Context(), flags, true, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
-				return agents.Reinit(ctx, names, options)
-			})
-		},
 	}
 	flags.addCommon(cmd)
 	cmd.Flags().BoolVar(&options.FromLeader, "from-leader", false, "clone from the primary, even if another node has the clonefrom tag")
 	cmd.Flags().BoolVar(&options.WithoutCopy, "without-copy", false, "discard preserved data if there is no room to keep it after the clone")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, names []string) (*nodeadmin.Result, error) {
+		options.Unattended = flags.yes
+		return a.onNodes(ctx, flags, true, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
+			return agents.Reinit(ctx, names, options)
+		})
+	})
 }
 
-// onNodes runs a procedure that calls the nodes' REST API, and prints its result as text. The prompts
-// argument is true if the procedure asks for confirmation.
-func (a *app) onNodes(ctx context.Context, flags nodeFlags, prompts bool, procedure func(context.Context, *nodeadmin.Agents) (*nodeadmin.Result, error)) error {
+// onNodes runs a procedure that calls the nodes' REST API. The prompts argument is true if
+// the procedure asks for confirmation.
+func (a *app) onNodes(ctx context.Context, flags nodeFlags, prompts bool, procedure func(context.Context, *nodeadmin.Agents) (*nodeadmin.Result, error)) (*nodeadmin.Result, error) {
 	if err := a.checkCanConfirm(flags.yes || !prompts); err != nil {
-		return err
+		return nil, err
 	}
 	ctx, cancel := task.WithTimeout(ctx, flags.timeout)
 	defer cancel()
 	c, err := a.openFor(ctx, flags.clientFlags, true)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.close()
 	agents, err := nodeadmin.Open(ctx, a.session(c, flags.yes), c.cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer agents.Close()
-	result, err := procedure(ctx, agents)
-	if err != nil {
-		return err
-	}
-	return a.print(result.Text())
+	return procedure(ctx, agents)
 }

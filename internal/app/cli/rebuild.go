@@ -36,25 +36,23 @@ Exit codes: 0 records written, 1 refused, 2 usage or configuration error, 3 fail
 unreachable, 4 outcome unknown.`,
 		Example: "  pghad rebuild-records",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			return a.runRebuild(cmd.Context(), flags)
-		}),
 	}
 	flags.add(cmd)
 	cmd.Flags().StringSliceVar(&flags.without, "without", nil, "ignore these `NODES`, which are permanently down or became the primary on a stale store")
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*storeadmin.Rebuilt, error) {
+		return a.runRebuild(ctx, flags)
+	})
 }
 
-func (a *app) runRebuild(ctx context.Context, flags rebuildFlags) error {
+func (a *app) runRebuild(ctx context.Context, flags rebuildFlags) (*storeadmin.Rebuilt, error) {
 	c, o, err := a.openOperations(ctx, flags.clientFlags)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.close()
 	if err := a.checkCanConfirm(flags.yes); err != nil {
-		return err
+		return nil, err
 	}
-	result, err := storeadmin.Rebuild(ctx, a.session(c, flags.yes), o, flags.without)
-	return a.printResult(result, err)
+	return storeadmin.Rebuild(ctx, a.session(c, flags.yes), o, flags.without)
 }

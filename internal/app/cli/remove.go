@@ -45,24 +45,22 @@ be re-cloned. In a cluster from pghad init, it first needs a new bundle.
 
 If the command is interrupted, run it again.`,
 		Args: cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			a.begun = true
-			return a.runRemove(cmd.Context(), flags, args[0])
-		},
 	}
 	flags.add(cmd)
 	cmd.Flags().BoolVarP(&flags.yes, "yes", "y", false, "do not ask for confirmation")
 	cmd.Flags().BoolVar(&flags.AbandonCAKey, "abandon-ca-key", false, "remove the node even if it has the only known copy of the CA key")
 	addDuration(cmd.Flags(), &flags.Timeout, "timeout", 0, "maximum `DURATION` to wait for the removal, such as 1m; defaults to the TTL plus the election timeout")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, args []string) (*nodeadmin.Removed, error) {
+		return a.runRemove(ctx, flags, args[0])
+	})
 }
 
-func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) error {
+func (a *app) runRemove(ctx context.Context, flags removeFlags, node string) (*nodeadmin.Removed, error) {
 	if err := checkTimeout(flags.Timeout); err != nil {
-		return err
+		return nil, err
 	}
 	if err := a.checkCanConfirm(flags.yes); err != nil {
-		return err
+		return nil, err
 	}
 	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*nodeadmin.Removed, error) {
 		flags.Config = c.cfg

@@ -38,13 +38,13 @@ func TestRemove(t *testing.T) {
 	require.False(t, s.Records().Certificates.Exists(), "the cluster is not from pghad init")
 	got = remove("c", "-o", "json")
 	require.Equal(t, 0, got.code, got.err)
-	require.JSONEq(t, `{"node": "c", "removed": true, "known_passwords": ["replication"]}`, got.out)
+	require.JSONEq(t, `{"changed": false, "node": "c", "removed": true, "known_passwords": ["replication"]}`, got.out)
 
 	// The last member cannot leave the quorum until another replica is streaming.
 	s.Put(map[string]any{s.keys.Member("b"): nil, s.keys.Alive("b"): nil})
 	got = remove("b", "-o", "json")
 	require.Equal(t, 3, got.code, got.err)
-	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true, "known_passwords": ["replication"]}`, got.out)
+	require.JSONEq(t, `{"changed": true, "node": "b", "removed": true, "pending": true, "known_passwords": ["replication"]}`, got.out)
 }
 
 // TestRemoveWithItsMember verifies that removing a node also removes its embedded etcd member, and
@@ -90,7 +90,7 @@ func TestRemoveNextToAWitness(t *testing.T) {
 	})
 	got := s.run(t.Context(), "remove", "--yes", "b", "-o", "json")
 	require.Equal(t, 3, got.code, got.err)
-	require.JSONEq(t, `{"node": "b", "removed": true, "pending": true, "known_passwords": ["replication"]}`, got.out)
+	require.JSONEq(t, `{"changed": true, "node": "b", "removed": true, "pending": true, "known_passwords": ["replication"]}`, got.out)
 }
 
 // TestRemoveTheCAHost verifies that the removal of a node from pghad init revokes its certificates, and
@@ -119,7 +119,7 @@ func TestRemoveTheCAHost(t *testing.T) {
 
 	got = remove("--abandon-ca-key")
 	require.Equal(t, 0, got.code, got.err)
-	require.JSONEq(t, `{"node": "c", "removed": true, "revoked": true, "known_passwords": ["api", "replication"]}`, got.out)
+	require.JSONEq(t, `{"changed": true, "node": "c", "removed": true, "revoked": true, "known_passwords": ["api", "replication"]}`, got.out)
 	require.Contains(t, s.Records().Certificates.Value.RevokedBefore, "c")
 	require.Equal(t, 0, remove().code, "a repeated command needs no flag")
 

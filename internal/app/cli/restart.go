@@ -33,21 +33,19 @@ time by its own clock, one node at a time, if it still matches --role and --pend
 pghad list shows scheduled restarts, and --cancel cancels them.`,
 		Example: "  pghad restart --pending\n  pghad restart orders-2\n  pghad restart --pending --at 03:00\n  pghad restart --cancel",
 	}
-	cmd.RunE = func(cmd *cobra.Command, names []string) error {
-		a.begun = true
-		if err := normalizeAt(&options, time.Now()); err != nil {
-			return task.Usage(err)
-		}
-		return a.onNodes(cmd.Context(), flags, !options.Cancel, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
-			return agents.Restart(ctx, names, options)
-		})
-	}
 	flags.addCommon(cmd)
 	cmd.Flags().StringVarP(&options.Role, "role", "r", "", "only restart nodes with this `ROLE`: primary or replica")
 	cmd.Flags().BoolVar(&options.Pending, "pending", false, "only restart nodes that need it for changed settings or a new minor version")
 	cmd.Flags().StringVar(&options.At, "at", "", "schedule the restart for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	cmd.Flags().BoolVar(&options.Cancel, "cancel", false, "cancel scheduled restarts")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, names []string) (*nodeadmin.Result, error) {
+		if err := normalizeAt(&options, time.Now()); err != nil {
+			return nil, task.Usage(err)
+		}
+		return a.onNodes(ctx, flags, !options.Cancel, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
+			return agents.Restart(ctx, names, options)
+		})
+	})
 }
 
 // normalizeAt validates --at and converts it to RFC 3339 for the REST API.

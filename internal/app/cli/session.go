@@ -42,13 +42,12 @@ func (a *app) session(c *client, yes bool) *task.Session {
 	}
 }
 
-// operate opens the store, runs a procedure that needs an Operator, and prints the result.
-func (a *app) operate[R result](ctx context.Context, flags clientFlags, procedure func(*client, *admin.Operator) (R, error)) error {
+// operate opens the store, and runs a procedure that needs an Operator.
+func (a *app) operate[R any](ctx context.Context, flags clientFlags, procedure func(*client, *admin.Operator) (*R, error)) (*R, error) {
 	c, o, err := a.openOperator(ctx, flags)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer c.close()
-	outcome, err := procedure(c, o)
-	return a.printResult(outcome, err)
+	return procedure(c, o)
 }

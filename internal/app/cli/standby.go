@@ -44,16 +44,17 @@ with pghad demote-cluster.
 Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration error,
 3 failed or unreachable, 4 outcome unknown.`,
 		Args: cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error { return a.runPromoteCluster(cmd.Context(), flags) }),
 	}
 	flags.add(cmd, "a primary")
 	cmd.Flags().BoolVar(&flags.AllowLoss, "allow-data-loss", false, "accept the loss of WAL that only unavailable nodes have received")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*roles.PromotionResult, error) {
+		return a.runPromoteCluster(ctx, flags)
+	})
 }
 
-func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) error {
+func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) (*roles.PromotionResult, error) {
 	if err := checkTimeout(flags.Timeout); err != nil {
-		return err
+		return nil, err
 	}
 	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*roles.PromotionResult, error) {
 		if err := a.checkCanConfirm(flags.yes); err != nil {
@@ -94,24 +95,25 @@ Exit codes: 0 the cluster is a standby cluster, 1 refused, 2 usage or configurat
 error, 3 failed or unreachable, 4 outcome unknown.`,
 		Example: "  pghad demote-cluster --hosts 10.2.0.11,10.2.0.12",
 		Args:    cobra.NoArgs,
-		RunE:    a.command(func(cmd *cobra.Command) error { return a.runDemoteCluster(cmd.Context(), flags, hosts) }),
 	}
 	flags.add(cmd, "the demotion")
 	cmd.Flags().BoolVar(&flags.AllowLoss, "allow-data-loss", false, "accept the loss of commits that the other cluster has not received")
 	cmd.Flags().StringSliceVar(&hosts, "hosts", nil, "`ADDRESSES` (host or host:port) of the source cluster's nodes; sets standby_cluster.hosts cluster-wide")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*roles.DemotionResult, error) {
+		return a.runDemoteCluster(ctx, flags, hosts)
+	})
 }
 
-func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []string) error {
+func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []string) (*roles.DemotionResult, error) {
 	if err := checkTimeout(flags.Timeout); err != nil {
-		return err
+		return nil, err
 	}
 	if err := a.checkCanConfirm(flags.yes); err != nil {
-		return err
+		return nil, err
 	}
-	setHosts := func(timeout time.Duration) error {
+	setHosts := func(timeout time.Duration) (changed bool, err error) {
 		if len(hosts) == 0 {
-			return nil
+			return false, nil
 		}
 		edit := editConfigFlags{
 			clientFlags: flags.clientFlags,
@@ -120,9 +122,12 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 			Timeout:     timeout,
 			yes:         true,
 		}
-		quiet := *a
-		quiet.Out = a.Err // keep standard output for this command's result
-		return quiet.runEditConfig(ctx, edit)
+		edited, err := a.runEditConfig(ctx, edit)
+		if edited == nil {
+			return false, err
+		}
+		a.sayf("%s", strings.TrimSpace(edited.Text()))
+		return edited.Changed, err
 	}
 	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*roles.DemotionResult, error) {
 		return roles.DemoteCluster(ctx, a.session(c, flags.yes), o, flags.ClusterOptions, setHosts)

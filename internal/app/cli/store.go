@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -109,32 +110,30 @@ The command refuses if the remaining members would have no majority. A member th
 never started has no name; specify its address. A node that is started again rejoins.`,
 		Example: "  pghad store remove db3",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			a.begun = true
-			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
-			if err != nil {
-				return err
-			}
-			if err := a.checkCanConfirm(yes); err != nil {
-				return err
-			}
-			if err := (ui{a, yes}).Confirm(cmd.Context(), args[0]+" will be removed from embedded etcd. Is the node permanently down?"); err != nil {
-				return err
-			}
-			switch err := embedded.Remove(cmd.Context(), cfg, args[0]); {
-			case errors.Is(err, embedded.ErrNoMember): // pghad remove may already have removed it
-				return a.print("embedded etcd has no member for " + args[0] + "\n")
-			case errors.Is(err, embedded.ErrNeeded):
-				return task.Refused(err)
-			case err != nil:
-				return err
-			}
-			return a.print(args[0] + " was removed from embedded etcd\n")
-		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, args []string) (*task.Result, error) {
+		cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
+		if err != nil {
+			return nil, err
+		}
+		if err := a.checkCanConfirm(yes); err != nil {
+			return nil, err
+		}
+		if err := (ui{a, yes}).Confirm(ctx, args[0]+" will be removed from embedded etcd. Is the node permanently down?"); err != nil {
+			return nil, err
+		}
+		switch err := embedded.Remove(ctx, cfg, args[0]); {
+		case errors.Is(err, embedded.ErrNoMember): // pghad remove may already have removed it
+			return task.Unchanged("embedded etcd has no member for " + args[0] + "\n"), nil
+		case errors.Is(err, embedded.ErrNeeded):
+			return nil, task.Refused(err)
+		case err != nil:
+			return nil, err
+		}
+		return task.Changed(args[0] + " was removed from embedded etcd\n"), nil
+	})
 }
 
 func (a *app) storeRepair() *cobra.Command {
@@ -170,23 +169,18 @@ the rows that you need, run pghad reset there, and add the node again with pghad
 and pghad join.`,
 		Example: "  pghad store repair",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
-			if err != nil {
-				return err
-			}
-			if err := a.checkCanConfirm(yes); err != nil {
-				return err
-			}
-			result, err := storeadmin.Repair(cmd.Context(), ui{a, yes}, cfg, a.inspector(file), timeout)
-			if err != nil {
-				return err
-			}
-			return a.print(result.Text())
-		}),
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of this node")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*storeadmin.Repaired, error) {
+		cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
+		if err != nil {
+			return nil, err
+		}
+		if err := a.checkCanConfirm(yes); err != nil {
+			return nil, err
+		}
+		return storeadmin.Repair(ctx, ui{a, yes}, cfg, a.inspector(file), timeout)
+	})
 }

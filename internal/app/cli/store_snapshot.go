@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -28,27 +29,25 @@ contains no PostgreSQL data, but it includes the cluster-wide configuration. Tre
 a secret if that has a password, such as one for LDAP or RADIUS in postgres.hba.`,
 		Example: "  pghad store snapshot /backup/store.db",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			a.begun = true
-			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
-			if err != nil {
-				return err
-			}
-			ctx, cancel := task.WithTimeout(cmd.Context(), timeout)
-			defer cancel()
-			found, err := embedded.Snapshot(ctx, cfg, args[0])
-			if err != nil {
-				return err
-			}
-			if found.MayBeStale {
-				a.sayf("warning: the snapshot may lack recent changes, because no majority of the members confirmed it; check pghad store members")
-			}
-			return a.print(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %s\n", args[0], found.Revision, found.Keys, clusterstate.SizeText(uint64(max(found.Size, 0)))))
-		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of any node")
 	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, args []string) (*task.Result, error) {
+		cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env, Client: true})
+		if err != nil {
+			return nil, err
+		}
+		ctx, cancel := task.WithTimeout(ctx, timeout)
+		defer cancel()
+		found, err := embedded.Snapshot(ctx, cfg, args[0])
+		if err != nil {
+			return nil, err
+		}
+		if found.MayBeStale {
+			a.sayf("warning: the snapshot may lack recent changes, because no majority of the members confirmed it; check pghad store members")
+		}
+		return task.Changed(fmt.Sprintf("saved snapshot %s: revision %d, %d keys, %s\n", args[0], found.Revision, found.Keys, clusterstate.SizeText(uint64(max(found.Size, 0))))), nil
+	})
 }
 
 func (a *app) storeRestore() *cobra.Command {
@@ -70,23 +69,21 @@ before you start it; otherwise it cannot join the new etcd. PostgreSQL's data is
 affected, and the nodes use their cached records to detect that the snapshot is stale.`,
 		Example: "  pghad store restore /backup/store.db",
 		Args:    cobra.ExactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			a.begun = true
-			cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
-			if err != nil {
-				return err
-			}
-			if err := a.checkCanConfirm(yes); err != nil {
-				return err
-			}
-			if err := storeadmin.Restore(cmd.Context(), ui{a, yes}, cfg, args[0], timeout); err != nil {
-				return err
-			}
-			return a.print("restored embedded etcd from " + args[0] + " on " + cfg.Node + "; nodes without etcd data will join it\n")
-		},
 	}
 	cmd.Flags().StringVarP(&file, "config", "c", "", "configuration `FILE` of this node")
 	cmd.Flags().BoolVarP(&yes, "yes", "y", false, "do not ask for confirmation")
 	addDuration(cmd.Flags(), &timeout, "timeout", time.Minute, "maximum `DURATION` to wait")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, args []string) (*task.Result, error) {
+		cfg, err := embeddedStore(config.Options{File: a.configFile(file), Env: a.Env})
+		if err != nil {
+			return nil, err
+		}
+		if err := a.checkCanConfirm(yes); err != nil {
+			return nil, err
+		}
+		if err := storeadmin.Restore(ctx, ui{a, yes}, cfg, args[0], timeout); err != nil {
+			return nil, err
+		}
+		return task.Changed("restored embedded etcd from " + args[0] + " on " + cfg.Node + "; nodes without etcd data will join it\n"), nil
+	})
 }

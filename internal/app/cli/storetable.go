@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"errors"
 
 	"github.com/spf13/cobra"
@@ -17,22 +18,25 @@ func (a *app) storeCreateTable() *cobra.Command {
 		Long: `create-table creates the table named by dcs.table with on-demand billing, and waits
 until it is ready. One table can serve any number of clusters.`,
 		Args: cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			c, err := a.open(cmd.Context(), flags)
-			if err != nil {
-				return err
-			}
-			defer c.close()
-			table, is := c.store.(*dynamodb.Store)
-			if !is {
-				return task.Usage(errors.New("create-table requires dcs.type: dynamodb"))
-			}
-			if err := table.CreateTable(cmd.Context()); err != nil {
-				return err
-			}
-			return a.print("table " + c.cfg.DCS.Table + " is ready\n")
-		}),
 	}
 	flags.add(cmd)
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*task.Result, error) {
+		c, err := a.open(ctx, flags)
+		if err != nil {
+			return nil, err
+		}
+		defer c.close()
+		table, is := c.store.(*dynamodb.Store)
+		if !is {
+			return nil, task.Usage(errors.New("create-table requires dcs.type: dynamodb"))
+		}
+		text := "table " + c.cfg.DCS.Table + " is ready\n"
+		if _, err := c.records(ctx); err == nil {
+			return task.Unchanged(text), nil
+		}
+		if err := table.CreateTable(ctx); err != nil {
+			return nil, err
+		}
+		return task.Changed(text), nil
+	})
 }

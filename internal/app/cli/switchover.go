@@ -62,9 +62,6 @@ canceled or rolled back (the primary is unchanged); 2 usage or configuration err
 3 failed or unreachable; 4 outcome unknown.`,
 		Example: "  pghad switchover --to db2\n  pghad switchover --dcs-endpoints http://10.0.0.1:2379 --cluster orders --yes -o json\n  pghad switchover --to db2 --at 03:00",
 		Args:    cobra.NoArgs,
-		RunE: a.command(func(cmd *cobra.Command) error {
-			return a.runSwitchover(cmd.Context(), flags)
-		}),
 	}
 	flags.add(cmd)
 	f := cmd.Flags()
@@ -76,7 +73,9 @@ canceled or rolled back (the primary is unchanged); 2 usage or configuration err
 	addDuration(f, &flags.Timeout, "timeout", 0, "maximum `DURATION` to wait, such as 1m; by default, the command waits while there is progress")
 	f.StringVar(&flags.at, "at", "", "schedule the switchover for `TIME`, such as 2026-05-01T03:00:00Z (RFC 3339) or 03:00 (next occurrence in local time)")
 	addDuration(f, &flags.Tolerance, "tolerance", 0, "with --at, the maximum `DURATION` by which the start may be late; defaults to 5m")
-	return cmd
+	return a.changes(cmd, func(ctx context.Context, _ []string) (*roles.SwitchoverResult, error) {
+		return a.runSwitchover(ctx, flags)
+	})
 }
 
 // check rejects invalid combinations of flags.
@@ -114,19 +113,19 @@ func parseScheduleTime(text string, now time.Time) (time.Time, error) {
 	return on(day + 1), nil
 }
 
-func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) error {
+func (a *app) runSwitchover(ctx context.Context, flags switchoverFlags) (*roles.SwitchoverResult, error) {
 	err := flags.check()
 	if err == nil && flags.at != "" {
 		flags.At, err = parseScheduleTime(flags.at, time.Now())
 	}
 	if err != nil {
-		return task.Usage(err)
+		return nil, task.Usage(err)
 	}
 	if err := checkTimeout(flags.Timeout); err != nil {
-		return err
+		return nil, err
 	}
 	if flags.cancel && flags.To != "" {
-		return task.Usage(errors.New("--cancel cannot be combined with --to"))
+		return nil, task.Usage(errors.New("--cancel cannot be combined with --to"))
 	}
 	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*roles.SwitchoverResult, error) {
 		s := a.session(c, flags.yes)

@@ -36,6 +36,7 @@ import (
 type EditOptions struct {
 	Set, Unset []string
 	Replace    string // a file, or "-" for In
+	DryRun     bool   // only validate and compare
 	Wait       bool
 	Timeout    time.Duration // 0 selects a timeout that suits any healthy node
 
@@ -60,27 +61,35 @@ type configEdit struct {
 
 // Edited is the output of edit-config -o json. The JSON format is stable.
 type Edited struct {
+	task.Change
 	Version uint64             `json:"version"` // the record's new version
-	Changed []config.Change    `json:"changed"`
+	Changes []Difference       `json:"changes"`
 	Nodes   []admin.ConfigNode `json:"nodes"` // last known state; final with --wait
 	// Overridden has the warning of each node on which ALTER SYSTEM overrides a cluster-wide
 	// parameter, by node name. It is set only with --wait.
 	Overridden map[string]string `json:"overridden,omitempty"`
 
 	waited bool
+	dryRun bool
+	diff   []string
 }
 
-// Text describes the record's version, and after a wait the state of each node.
+// Text describes the record's version, and after a wait the state of each node. After a dry run,
+// it has only the differences.
 func (r *Edited) Text() string {
+	if r.dryRun {
+		return strings.Join(append(slices.Clip(r.diff), ""), "\n")
+	}
 	text := fmt.Sprintf("the cluster-wide configuration is at version %d\n", r.Version)
-	if r.waited && len(r.Changed) > 0 {
+	if r.waited && r.Changed {
 		text += NodeLines(r.Nodes)
 	}
 	return text
 }
 
 // Edit changes the cluster-wide configuration as the options or the user's editor specify. It returns
-// both a result and an error if the change was written, but a node has rejected it.
+// both a result and an error if the change was written, but a node has rejected it, or if a dry run has
+// found differences.
 func Edit(ctx context.Context, s *task.Session, o *admin.Operator, options EditOptions) (*Edited, error) {
 	e := &configEdit{Session: s, operator: o, options: options}
 	if err := e.read(ctx); err != nil {
@@ -252,7 +261,7 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) (*Edited, 
 	if err := e.validate(ctx, after); err != nil {
 		return nil, err
 	}
-	changes := config.Changes(e.before, after)
+	changes, diff := compare(e.before, after)
 	if len(changes) == 0 && !e.unread {
 		e.Sayf("No changes.")
 		return e.result(ctx, e.view.Record.Value.Version, changes, e.view), nil
@@ -262,11 +271,21 @@ func (e *configEdit) write(ctx context.Context, after *config.Record) (*Edited, 
 	if len(after.Values()) > 0 && len(e.view.Nodes) > 0 && !slices.ContainsFunc(e.view.Nodes, appliesSettings) {
 		return nil, task.Refused(errors.New("the agents of this cluster do not apply cluster-wide settings; nothing was changed; configure them in their own program"))
 	}
-	e.show(changes)
+	if !e.options.DryRun {
+		for _, line := range diff {
+			e.Sayf("%s", line)
+		}
+	}
+	e.showEffects(config.Changes(e.before, after))
 	e.showValueWarnings(after)
 	e.showReplacedRules(after)
 	if err := dcs.Exposure(e.options.Store); err != nil && !e.options.Config.TrustedNetwork && !exposure.SameAccess(e.before.Values(), after.Values()) {
 		e.Sayf("Warning: %v. Nodes without trusted_network hold back changes of %s.", err, exposure.AccessKeys)
+	}
+	if e.options.DryRun {
+		result := e.result(ctx, e.view.Record.Value.Version, changes, e.view)
+		result.diff = diff
+		return result, task.Exit(task.ExitDiffers, errors.New("the cluster-wide configuration differs; nothing was changed (--dry-run)"))
 	}
 	if err := e.Confirm(ctx, "Change the configuration of cluster "+e.Cluster+"?"); err != nil {
 		return nil, err
@@ -318,16 +337,8 @@ func (e *configEdit) conflictError(ctx context.Context) error {
 		what, now.Record.Value.Version, cmp.Or(now.Record.Value.By, "an unknown user"))
 }
 
-// show prints the changes and any warnings about them.
-func (e *configEdit) show(changes []config.Change) {
-	for _, change := range changes {
-		if change.Before != "" {
-			e.Sayf("- %s: %s", change.Key, change.Before)
-		}
-		if change.After != "" {
-			e.Sayf("+ %s: %s", change.Key, change.After)
-		}
-	}
+// showEffects prints the warnings about the changes.
+func (e *configEdit) showEffects(changes []config.Change) {
 	for _, change := range changes {
 		switch {
 		case change.Key == "mode" && change.After == "async":
@@ -372,7 +383,7 @@ func (e *configEdit) showReplacedRules(after *config.Record) {
 }
 
 // await waits until the nodes have applied the given version.
-func (e *configEdit) await(ctx context.Context, version uint64, changes []config.Change) (*Edited, error) {
+func (e *configEdit) await(ctx context.Context, version uint64, changes []Difference) (*Edited, error) {
 	t := e.Timing
 	limit := cmp.Or(e.options.Timeout, t.TTL+t.ElectionTimeout)
 	waiting, cancel := task.WithTimeout(ctx, limit)
@@ -405,8 +416,15 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []config
 	return e.result(ctx, version, changes, view), err
 }
 
-func (e *configEdit) result(ctx context.Context, version uint64, changes []config.Change, view admin.ConfigView) *Edited {
-	result := &Edited{Version: version, Changed: changes, Nodes: append([]admin.ConfigNode{}, view.Nodes...), waited: e.options.Wait}
+func (e *configEdit) result(ctx context.Context, version uint64, changes []Difference, view admin.ConfigView) *Edited {
+	result := &Edited{
+		Changed: !e.options.DryRun && (len(changes) > 0 || e.unread),
+		Version: version,
+		Changes: changes,
+		Nodes:   append([]admin.ConfigNode{}, view.Nodes...),
+		waited:  e.options.Wait,
+		dryRun:  e.options.DryRun,
+	}
 	if e.options.Wait {
 		result.Overridden = e.showOverridden(ctx)
 	}

@@ -240,11 +240,27 @@ func (r *Record) Values() map[string]json.RawMessage {
 	return values
 }
 
-// YAML returns the record as YAML for editing, or "" if the record is empty.
+// YAML returns the record as YAML for editing, or "" if the record is empty. Each list item and map
+// entry has its own line, so that diff can compare the text with a file.
 func (r *Record) YAML() string {
 	var lines yamlWriter
 	c := r.config()
 	for _, v := range r.all() {
+		var items []string
+		switch held := v.key.field(c).(type) {
+		case *[]string:
+			for _, item := range *held {
+				items = append(items, "- "+plainInBlock(item))
+			}
+		case *map[string]string:
+			for _, name := range slices.Sorted(maps.Keys(*held)) {
+				items = append(items, plain(name)+": "+plainInBlock((*held)[name]))
+			}
+		}
+		if len(items) > 0 {
+			lines.block(v.key.Name, items)
+			continue
+		}
 		shown, _ := c.show(v.key)
 		lines.line(v.key.Name, shown)
 	}
@@ -341,12 +357,12 @@ func (e Edit) apply(keys []Key, fields map[string]field, entries entryEdits) *Pr
 	return &Problem{Where: v.at.String(), Key: e.Key, Sentence: notClusterWide(e.Key)}
 }
 
-// Change is one difference between two records. Its JSON encoding is a stable interface.
+// Change is one difference between two records.
 type Change struct {
-	Key    string `json:"key"`    // a key or a map entry, such as postgres.parameters.NAME
-	Before string `json:"before"` // YAML value; empty if the key was not set
-	After  string `json:"after"`  // YAML value; empty if the key was removed
-	Live   bool   `json:"live"`   // false if the change requires a restart of the agent
+	Key    string // a key or a map entry, such as postgres.parameters.NAME
+	Before string // YAML value; empty if the key was not set
+	After  string // YAML value; empty if the key was removed
+	Live   bool   // false if the change requires a restart of the agent
 }
 
 // Changes returns the differences between two records, in the order of [Keys]. Their values are

@@ -51,8 +51,11 @@ func TestRecordRoundTrip(t *testing.T) {
 	require.Empty(t, config.Changes(edited, back))
 	require.Empty(t, config.Changes(back, parseRecord(t, back.YAML())))
 	require.Equal(t, `postgres:
-  parameters: {Work_Mem: "64MB", max_connections: "50"}
-  hba: ["host all all all scram-sha-256"]
+  parameters:
+    Work_Mem: 64MB
+    max_connections: 50
+  hba:
+    - host all all all scram-sha-256
 timing:
   ttl: 20s
 mode: async

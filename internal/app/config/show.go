@@ -69,6 +69,15 @@ func (y *yamlWriter) line(name, shown string) {
 	fmt.Fprintf(y, "%s%s: %s\n", indent, last, shown)
 }
 
+// block writes a key whose value is a list or map, with one item per line.
+func (y *yamlWriter) block(name string, items []string) {
+	indent, last := y.under(name)
+	fmt.Fprintf(y, "%s%s:\n", indent, last)
+	for _, item := range items {
+		fmt.Fprintf(y, "%s  %s\n", indent, item)
+	}
+}
+
 // comment writes a comment at the position of the key. If text is empty, it writes only the section
 // headers.
 func (y *yamlWriter) comment(name, text string) {
@@ -128,6 +137,17 @@ func (c *Config) show(key Key) (string, bool) {
 
 // bare matches strings that need no quotes in any YAML context.
 var bare = regexp.MustCompile(`^[A-Za-z/][A-Za-z0-9_./-]*$`)
+
+// bareInBlock matches strings that need no quotes on a line of their own.
+var bareInBlock = regexp.MustCompile(`^[A-Za-z0-9/]([A-Za-z0-9_./,=+ -]*[A-Za-z0-9_./])?$`)
+
+// plainInBlock is like plain for a value that is not inside brackets or braces.
+func plainInBlock(text string) string {
+	if bareInBlock.MatchString(text) && !strings.EqualFold(text, "null") {
+		return text
+	}
+	return strconv.Quote(text)
+}
 
 // plain formats a string as a YAML scalar, with quotes if necessary.
 func plain(text string) string {

@@ -1,10 +1,12 @@
 package daemon
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
@@ -59,9 +61,20 @@ func (s *settings) checkFile() error {
 	return nil
 }
 
-// requestReload triggers a reload of the configuration file, like SIGHUP. It does not wait for the
-// reload.
+// reloadWait limits how long POST /reload waits for the reload, which may have to test parameters.
+const reloadWait = 10 * time.Second
+
+// requestReload triggers a reload of the configuration file, like SIGHUP. It returns when the reload is
+// done or reloadWait has passed, so that the caller finds the new settings in effect.
 func (s *settings) requestReload() {
+	ctx, cancel := context.WithTimeout(context.Background(), reloadWait)
+	defer cancel()
+	// The loop runs one task at a time, so an empty channel means that the reload has finished.
+	defer func() {
+		for pending := true; pending && ctx.Err() == nil; {
+			s.inLoop(ctx, func() { pending = len(s.reloads) > 0 })
+		}
+	}()
 	select {
 	case s.reloads <- struct{}{}:
 	default: // A reload is already pending.

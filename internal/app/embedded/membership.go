@@ -9,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/server/v3/etcdserver"
 
@@ -65,6 +66,19 @@ func Current(cfg *config.Config) *config.Config {
 	current.DCS.Embedded.Members = list.Peers
 	current.DCS.Endpoints = slices.Sorted(maps.Values(list.Clients))
 	return &current
+}
+
+// EndpointWarnings returns a warning if dcs.endpoints has an address that no member uses anymore. The
+// node itself is not affected, but a copy of its file on another host has no saved member list.
+func EndpointWarnings(cfg *config.Config) []config.Problem {
+	current := Current(cfg).DCS.Endpoints
+	stale := slices.DeleteFunc(slices.Clone(cfg.DCS.Endpoints), func(e string) bool { return slices.Contains(current, e) })
+	if len(stale) == 0 {
+		return nil
+	}
+	return []config.Problem{cfg.Remark("dcs.endpoints", fmt.Sprintf(
+		"no member of the embedded etcd uses %s anymore; this node knows the current members, but a copy of this file on another host needs [%s]",
+		strings.Join(stale, ", "), strings.Join(current, ", ")))}
 }
 
 // Remember saves the member list for Current, if it has changed. An added member that has never

@@ -63,9 +63,11 @@ func TestMembershipReplacesTheConfiguredList(t *testing.T) {
 	_, err = embedded.Snapshot(t.Context(), &outdated, t.TempDir()+"/store.db")
 	require.NoError(t, err)
 
+	require.Len(t, embedded.EndpointWarnings(old[0]), 1)
 	edited := *old[0]
 	edited.DCS.Endpoints = moved.DCS.Endpoints
 	require.Same(t, &edited, embedded.Current(&edited), "a changed configuration takes precedence")
+	require.Empty(t, embedded.EndpointWarnings(&edited))
 }
 
 // TestRunningMemberIsNotReplaced verifies that a second host with the name of a running member

@@ -62,18 +62,33 @@ func (a *Agents) connect(nodes []stored.Host) error {
 	return nil
 }
 
-// Result is the outcome of a successful command.
+// Result is the output of a successful command with -o json. The JSON format is stable.
 type Result struct {
-	Nodes []string
+	task.Change
+	Nodes []string `json:"nodes"` // the nodes that the command has acted on
 	text  string
 }
 
 // Text describes the outcome.
 func (r *Result) Text() string { return r.text }
 
-func (a *Agents) result(text string) *Result { return &Result{Nodes: a.names(), text: text} }
+func (a *Agents) result(text string) *Result {
+	return &Result{Changed: len(a.nodes) > 0, Nodes: a.names(), text: text}
+}
 
-func (a *Agents) done() *Result {
+// done returns the result of a restart or re-clone, once the records show it.
+func (a *Agents) done(ctx context.Context) *Result {
+	a.AwaitPublished(ctx, a.records, func(node stored.Host) string {
+		switch {
+		case !slices.Contains(a.names(), node.Name):
+			return ""
+		case len(node.Value.Pending) > 0:
+			return "still needs a restart"
+		case node.Value.Progress != nil:
+			return "reports: " + clusterstate.ProgressText(*node.Value.Progress)
+		}
+		return ""
+	})
 	return a.result(fmt.Sprintf("done: %d of %d nodes in %.1fs\n", len(a.nodes), len(a.nodes), a.clock.Elapsed().Seconds()))
 }
 
@@ -90,8 +105,11 @@ func (a *Agents) Reload(ctx context.Context, names []string) (*Result, error) {
 		if err := a.ask(ctx, node, "/reload", nil); err != nil {
 			return nil, err
 		}
-		a.Sayf("%s is reloading its configuration", node.Name)
+		a.Sayf("%s has reloaded its configuration", node.Name)
 	}
+	// Only the nodes know what their files change, so no record can confirm the reload.
+	_ = timectx.Pause(ctx, a.PublishDelay()) // The reload is done in any case.
+	a.AwaitPublished(ctx, a.records, func(stored.Host) string { return "" })
 	return a.result(""), nil
 }
 

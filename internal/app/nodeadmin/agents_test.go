@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/pg"
@@ -144,7 +145,8 @@ func TestRestartWarnings(t *testing.T) {
 func TestScheduledRestarts(t *testing.T) {
 	t.Parallel()
 	var asked []string
-	r := &Agents{Session: &task.Session{UI: agreeing{}}, client: fakeClient(func(_ context.Context, peer ha.Peer, method, path string, body, _ any) error {
+	noRecords := func(context.Context) (stored.Cluster, error) { return stored.Cluster{}, nil }
+	r := &Agents{Session: &task.Session{UI: agreeing{}, Records: noRecords}, client: fakeClient(func(_ context.Context, peer ha.Peer, method, path string, body, _ any) error {
 		asked = append(asked, fmt.Sprint(peer.Name, " ", method, " ", path, " ", body))
 		if method == http.MethodDelete && peer.Name == "c" {
 			return &api.StatusError{Status: http.StatusNotFound}
@@ -166,8 +168,9 @@ func TestScheduledRestarts(t *testing.T) {
 	require.NoError(t, err)
 	require.ElementsMatch(t, []string{"b DELETE /restart <nil>", "c DELETE /restart <nil>"}, asked)
 	r.nodes = nil
-	_, err = r.cancelRestarts(t.Context())
-	require.ErrorContains(t, err, "no restart is scheduled")
+	result, err = r.cancelRestarts(t.Context())
+	require.NoError(t, err)
+	require.False(t, result.Changed)
 }
 
 // TestReinitWithoutRoom verifies that --yes alone does not discard preserved data that cannot be kept.
@@ -187,4 +190,21 @@ func TestReinitWithoutRoom(t *testing.T) {
 	require.False(t, discarded)
 	require.NoError(t, r.requestReinit(t.Context(), node, ReinitOptions{Unattended: true, WithoutCopy: true}))
 	require.True(t, discarded)
+}
+
+// TestDoneWaitsForTheRecords verifies that a restart is not reported while list would show it as pending.
+func TestDoneWaitsForTheRecords(t *testing.T) {
+	t.Parallel()
+	stale := []stored.Member{{Pending: []string{"server_version"}}, {Progress: &record.Progress{}}, {Why: "waiting for clients"}}
+	session := &task.Session{Timing: config.Timing{Observe: time.Millisecond, Request: time.Minute}}
+	session.Records = func(context.Context) (stored.Cluster, error) {
+		node := stored.Host{Name: "a"}
+		if len(stale) > 0 {
+			node.Value, stale = stale[0], stale[1:]
+		}
+		return stored.Cluster{Members: []stored.Host{node}}, nil
+	}
+	r := &Agents{Session: session, nodes: []stored.Host{{Name: "a"}}}
+	require.True(t, r.done(t.Context()).Changed)
+	require.Empty(t, stale)
 }

@@ -43,7 +43,7 @@ func (a *Agents) Reinit(ctx context.Context, names []string, options ReinitOptio
 	if err := a.each(ctx, "reinit", newReclone(a.records, nodes[0]), request); err != nil {
 		return nil, err
 	}
-	return a.done(), nil
+	return a.done(ctx), nil
 }
 
 func reinitQuestion(node stored.Host) string {

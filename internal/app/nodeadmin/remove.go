@@ -34,6 +34,7 @@ type RemoveOptions struct {
 
 // Removed is the output of remove -o json. The JSON format is stable.
 type Removed struct {
+	task.Change
 	Node    string `json:"node"`
 	Removed bool   `json:"removed"`
 	// Pending is true if the node stays in the quorum until another replica is streaming.
@@ -110,6 +111,7 @@ func Remove(ctx context.Context, s *task.Session, o *admin.Operator, node string
 		}
 	}
 	credentials.report(s)
+	result.Changed = !isRepeated || hasDownMember || stops && running
 	result.Removed = true
 	result.Revoked = credentials.revocable
 	result.KnownPasswords = credentials.passwords

@@ -84,7 +84,7 @@ func (a *Agents) restartNow(ctx context.Context, onlyPending bool) (*Result, err
 	if err := a.verifyRestart(ctx, failure); err != nil {
 		return nil, err
 	}
-	return a.done(), nil
+	return a.done(ctx), nil
 }
 
 func (a *Agents) restartWarnings() (warnings []string) {
@@ -133,6 +133,7 @@ func (a *Agents) scheduleRestarts(ctx context.Context, options RestartOptions) (
 			return nil, fmt.Errorf("%s: %w; already scheduled on: %s", node.Name, err, task.List(a.names()[:i]))
 		}
 	}
+	a.awaitSchedule(ctx, true)
 	return a.result(fmt.Sprintf("scheduled: restart of PostgreSQL on %s at %s (to cancel: pghad restart --cancel)\n", task.List(a.names()), options.At)), nil
 }
 
@@ -140,7 +141,7 @@ func (a *Agents) scheduleRestarts(ctx context.Context, options RestartOptions) (
 func (a *Agents) cancelRestarts(ctx context.Context) (*Result, error) {
 	a.nodes = slices.DeleteFunc(a.nodes, func(node stored.Host) bool { return node.Value.ScheduledRestart == nil })
 	if len(a.nodes) == 0 {
-		return nil, task.Refused(errors.New("no restart is scheduled; nothing was changed"))
+		return a.result("no restart is scheduled; nothing was changed\n"), nil
 	}
 	for i, node := range a.nodes {
 		err := a.request(ctx, node, http.MethodDelete, "/restart", nil)
@@ -151,5 +152,16 @@ func (a *Agents) cancelRestarts(ctx context.Context) (*Result, error) {
 			return nil, fmt.Errorf("%s: %w; already canceled on: %s", node.Name, err, task.List(a.names()[:i]))
 		}
 	}
+	a.awaitSchedule(ctx, false)
 	return a.result("canceled: restart of PostgreSQL on " + task.List(a.names()) + "\n"), nil
+}
+
+// awaitSchedule waits until the records show whether the selected nodes have a scheduled restart.
+func (a *Agents) awaitSchedule(ctx context.Context, scheduled bool) {
+	a.AwaitPublished(ctx, a.records, func(node stored.Host) string {
+		if slices.Contains(a.names(), node.Name) && (node.Value.ScheduledRestart != nil) != scheduled {
+			return "has not published its schedule yet"
+		}
+		return ""
+	})
 }

@@ -30,6 +30,7 @@ type FailoverOptions struct {
 
 // FailoverResult is the output of failover -o json. The JSON format is stable.
 type FailoverResult struct {
+	task.Change
 	Outcome  outcome  `json:"outcome"` // done, refused, unknown, failed
 	Election uint64   `json:"election"`
 	Leader   string   `json:"leader"`
@@ -46,7 +47,12 @@ type FailoverResult struct {
 }
 
 // Text describes a successful failover.
-func (r *FailoverResult) Text() string { return newPrimaryText(r.Leader, r.Timeline) + "\n" }
+func (r *FailoverResult) Text() string {
+	if !r.Changed {
+		return unchangedText(r.Leader + " is already the primary")
+	}
+	return newPrimaryText(r.Leader, r.Timeline) + "\n"
+}
 
 // failoverRun holds the state of one failover command.
 type failoverRun struct {
@@ -64,8 +70,12 @@ type failoverRun struct {
 // Failover elects a primary in a cluster without one. Package manualfailover has the steps.
 func Failover(ctx context.Context, s *task.Session, o *admin.Operator, options FailoverOptions) (*FailoverResult, error) {
 	// Report an unavailable store at once, instead of waiting for an election.
-	if _, err := s.Records(ctx); err != nil {
+	now, err := s.Records(ctx)
+	if err != nil {
 		return nil, err
+	}
+	if term, err := now.InOffice(); err == nil && term.Primary == options.Candidate && !options.Depose {
+		return &FailoverResult{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline), Missing: []string{}}, nil
 	}
 	f := &failoverRun{
 		Session: s,
@@ -272,6 +282,7 @@ func (f *failoverRun) report(ctx context.Context, result manualfailover.Result, 
 
 func (f *failoverRun) end(now stored.Cluster, outcome outcome, err error) (*FailoverResult, error) {
 	result := &FailoverResult{
+		Changed:  true, // Even a refusal leaves an election running.
 		Outcome:  outcome,
 		Election: cmp.Or(f.shown.Election, now.Failover.Value.ID, f.awaited),
 		Leader:   now.Leader.Holder,

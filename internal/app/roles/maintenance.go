@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/task"
+	"github.com/pghad/pghad/internal/stored"
 )
 
 // MaintenanceOptions holds the arguments of SetMaintenance.
@@ -23,13 +24,18 @@ type MaintenanceOptions struct {
 }
 
 // SetMaintenance turns maintenance mode on or off, and returns the resulting state.
-func SetMaintenance(ctx context.Context, s *task.Session, o *admin.Operator, on bool, options MaintenanceOptions) (*Maintenance, error) {
-	var err error
+func SetMaintenance(ctx context.Context, s *task.Session, o *admin.Operator, on bool, options MaintenanceOptions) (*MaintenanceResult, error) {
+	before, err := o.Maintenance(ctx)
+	if err != nil {
+		return nil, s.Explain(ctx, err)
+	}
+	wasRequested := (before.Mode == record.MaintenanceOn) == on
+	result := &MaintenanceResult{Changed: !wasRequested || options.Force && before.On()}
 	switch {
 	case on:
 		err = o.EnableMaintenance(ctx, s.By)
 	case options.Force:
-		if err := confirmForce(ctx, s, o); err != nil {
+		if err := confirmForce(ctx, s, before); err != nil {
 			return nil, err
 		}
 		err = o.ForceMaintenanceOff(ctx)
@@ -39,22 +45,25 @@ func SetMaintenance(ctx context.Context, s *task.Session, o *admin.Operator, on 
 	if err != nil {
 		return nil, s.Explain(ctx, err)
 	}
-	if options.Wait {
-		return awaitMaintenance(ctx, s, o, on, cmp.Or(options.Timeout, s.Timing.TTL+s.Timing.ElectionTimeout))
+	if !options.Wait {
+		if result.MaintenanceState, err = o.Maintenance(ctx); err != nil {
+			return nil, task.Failed(fmt.Errorf("%w; the request was stored, but the current state could not be read", err))
+		}
+		return result, nil
 	}
-	state, err := o.Maintenance(ctx)
+	confirmed, err := awaitMaintenance(ctx, s, o, on, cmp.Or(options.Timeout, s.Timing.TTL+s.Timing.ElectionTimeout))
 	if err != nil {
-		return nil, task.Failed(fmt.Errorf("%w; the request was stored, but the current state could not be read", err))
+		return nil, err
 	}
-	return &Maintenance{state}, nil
+	if !on && before.On() { // No note from the time of the maintenance may remain.
+		s.AwaitPublished(ctx, stored.Cluster{}, func(stored.Host) string { return "" })
+	}
+	result.Maintenance = *confirmed
+	return result, nil
 }
 
 // confirmForce prompts, unless maintenance mode is off already.
-func confirmForce(ctx context.Context, s *task.Session, o *admin.Operator) error {
-	state, err := o.Maintenance(ctx)
-	if err != nil {
-		return s.Explain(ctx, err)
-	}
+func confirmForce(ctx context.Context, s *task.Session, state admin.MaintenanceState) error {
 	if !state.On() {
 		return nil
 	}
@@ -96,7 +105,13 @@ func waitingText(s admin.MaintenanceState, on bool) string {
 	return ""
 }
 
-// Maintenance is the result of the maintenance commands.
+// MaintenanceResult is the output of maintenance enable and disable with -o json.
+type MaintenanceResult struct {
+	task.Change
+	Maintenance
+}
+
+// Maintenance is the result of maintenance show.
 type Maintenance struct{ admin.MaintenanceState }
 
 // Text describes the mode, and which nodes have confirmed it.

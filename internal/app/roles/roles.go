@@ -43,3 +43,6 @@ func newPrimaryText(node string, timeline uint64) string {
 func reasonOrDefault(reason string) string {
 	return cmp.Or(reason, "no reason recorded")
 }
+
+// unchangedText describes a command whose target state already holds.
+func unchangedText(state string) string { return state + "; nothing was changed\n" }

@@ -27,6 +27,7 @@ func (o ClusterOptions) limit(t config.Timing) time.Duration {
 
 // PromotionResult is the output of promote-cluster -o json. The JSON format is stable.
 type PromotionResult struct {
+	task.Change
 	Outcome  outcome `json:"outcome"` // done, unknown
 	Leader   string  `json:"leader"`
 	Term     uint64  `json:"term"`
@@ -34,7 +35,12 @@ type PromotionResult struct {
 }
 
 // Text describes a successful promotion.
-func (r *PromotionResult) Text() string { return newPrimaryText(r.Leader, r.Timeline) + "\n" }
+func (r *PromotionResult) Text() string {
+	if !r.Changed {
+		return unchangedText("the cluster is not a standby cluster, and " + r.Leader + " is its primary")
+	}
+	return newPrimaryText(r.Leader, r.Timeline) + "\n"
+}
 
 // PromoteCluster promotes the standby cluster with the given records, and waits until its nodes have
 // elected a primary.
@@ -43,7 +49,11 @@ func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, bef
 	// waiting for a node.
 	pending := clusterstate.Election(before).FollowsClusterPromotion && !before.Leader.Held()
 	if before.Quorum.Value.Version > 0 && !before.Follows() && !pending {
-		return nil, task.Refused(fmt.Errorf("cluster %s is not a standby cluster", s.Cluster))
+		term, err := before.InOffice()
+		if err != nil {
+			return nil, task.Refused(fmt.Errorf("cluster %s is not a standby cluster, and has no primary; see pghad why", s.Cluster))
+		}
+		return &PromotionResult{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}, nil
 	}
 	var notes []string
 	if !pending {
@@ -65,7 +75,7 @@ func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, bef
 		return nil, s.Explain(ctx, err)
 	}
 	term, leaderErr := clusterstate.Promoted(now)
-	result := &PromotionResult{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}
+	result := &PromotionResult{Changed: true, Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}
 	if err = cmp.Or(err, leaderErr); err != nil {
 		result.Outcome = outcomeUnknown
 		return result, task.Unknown(fmt.Errorf("the cluster was promoted but has no primary yet: %w; see pghad why", err))
@@ -75,24 +85,33 @@ func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, bef
 
 // DemotionResult is the output of demote-cluster -o json. The JSON format is stable.
 type DemotionResult struct {
+	task.Change
 	Outcome outcome `json:"outcome"`
 }
 
 // Text describes a successful demotion.
-func (*DemotionResult) Text() string {
+func (r *DemotionResult) Text() string {
+	if !r.Changed {
+		return unchangedText("the cluster is already a standby cluster")
+	}
 	return "done: the cluster is now a standby cluster; pghad list shows its lag\n"
 }
 
 // DemoteCluster turns the cluster into a standby cluster. After the confirmation, it calls setSource,
 // which may change the address of the source cluster and wait for the nodes to apply it.
-func DemoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, options ClusterOptions, setSource func(timeout time.Duration) error) (*DemotionResult, error) {
+func DemoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, options ClusterOptions, setSource func(timeout time.Duration) (changed bool, err error)) (*DemotionResult, error) {
+	before, err := s.Records(ctx)
+	if err != nil {
+		return nil, err
+	}
 	stop := nodeadmin.AnnounceStop(ctx, s, "")
 	note := fmt.Sprintf("%s will stop accepting writes. If the other cluster has its own primary, data that only %[1]s has will be discarded.", s.Cluster)
 	if err := s.Confirm(ctx, "Demote it to a standby cluster?", note); err != nil {
 		return nil, err
 	}
 	limit := options.limit(s.Timing)
-	if err := setSource(limit); err != nil {
+	newSource, err := setSource(limit)
+	if err != nil {
 		return nil, err
 	}
 	defer stop.Watch(ctx)()
@@ -107,5 +126,5 @@ func DemoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, opti
 		}
 		return nil, s.Explain(ctx, err)
 	}
-	return &DemotionResult{Outcome: outcomeDone}, nil
+	return &DemotionResult{Changed: newSource || !before.Follows(), Outcome: outcomeDone}, nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/decide/switchover"
 	"github.com/pghad/pghad/internal/operation"
+	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/timectx"
 )
 
@@ -36,6 +37,13 @@ type SwitchoverOptions struct {
 // Switchover shows the plan, prompts, requests the switchover, and waits for it unless it is
 // scheduled.
 func Switchover(ctx context.Context, s *task.Session, o *admin.Operator, options SwitchoverOptions) (*SwitchoverResult, error) {
+	before, err := s.Records(ctx)
+	if err != nil {
+		return nil, s.Explain(ctx, err)
+	}
+	if result := alreadySwitched(before, options); result != nil {
+		return result, nil
+	}
 	req := admin.SwitchoverRequest{To: options.To, At: options.At, Tolerance: options.Tolerance, AbandonSlots: options.AbandonSlots}
 	preview, err := previewSwitchover(ctx, o, req, s.Timing.ElectionTimeout)
 	if err != nil {
@@ -65,7 +73,32 @@ func Switchover(ctx context.Context, s *task.Session, o *admin.Operator, options
 	req.By = s.By
 	w.aborted = stop.Watch(ctx)
 	defer w.aborted()
-	return w.run(ctx, req)
+	result, err := w.run(ctx, req)
+	if err == nil && result.Outcome == outcomeDone && !result.standby {
+		s.AwaitPublished(ctx, before, func(node stored.Host) string {
+			if (node.Value.Role == "primary") != (node.Name == result.Leader) {
+				return "has not published its new role yet"
+			}
+			return ""
+		})
+	}
+	return result, err
+}
+
+// alreadySwitched returns the result of an immediate switchover to the current leader, and otherwise nil.
+func alreadySwitched(now stored.Cluster, options SwitchoverOptions) *SwitchoverResult {
+	term, _ := now.InOffice() // It is zero without a primary.
+	leader := term.Primary
+	if now.Follows() {
+		leader = now.StandbyLeader.Holder
+	}
+	isLeaving := now.SwitchoverState.Value.Open()
+	if leader == "" || leader != options.To || !options.At.IsZero() || isLeaving {
+		return nil
+	}
+	return &SwitchoverResult{
+		Outcome: outcomeDone, From: leader, Target: leader, Leader: leader, Term: term.ID, Timeline: uint64(term.Timeline), standby: now.Follows(),
+	}
 }
 
 // defaultCatchUpTimeout is how long the primary waits for the target to catch up if there is no
@@ -86,10 +119,11 @@ func previewSwitchover(ctx context.Context, o *admin.Operator, req admin.Switcho
 
 // CancelSwitchover cancels a switchover that has not started yet.
 func CancelSwitchover(ctx context.Context, s *task.Session, o *admin.Operator) (*SwitchoverResult, error) {
-	if err := o.CancelSwitchover(ctx, "", s.By); err != nil {
+	err := o.CancelSwitchover(ctx, "", s.By)
+	if err != nil && !errors.Is(err, admin.ErrNoSwitchover) {
 		return nil, s.Explain(ctx, err)
 	}
-	return &SwitchoverResult{Outcome: outcomeCancelled}, nil
+	return &SwitchoverResult{Changed: err == nil, Outcome: outcomeCancelled}, nil
 }
 
 // announce shows the plan and its impact on clients.
@@ -192,6 +226,7 @@ func lagText(c switchover.Candidate) string {
 // SwitchoverResult is the output of switchover -o json. The JSON format is stable: fields may be
 // added but are never renamed or removed.
 type SwitchoverResult struct {
+	task.Change
 	ID       string   `json:"id"`
 	Outcome  outcome  `json:"outcome"`
 	Phase    string   `json:"phase"` // last observed
@@ -211,6 +246,10 @@ type SwitchoverResult struct {
 // Text describes a switchover that was done, scheduled or canceled as requested.
 func (r *SwitchoverResult) Text() string {
 	switch {
+	case !r.Changed && r.Outcome == outcomeCancelled:
+		return unchangedText("no switchover is pending")
+	case !r.Changed:
+		return unchangedText(r.Leader + " is already the " + leaderText(r.standby))
 	case r.Outcome == outcomeCancelled:
 		return "canceled: the switchover had not started\n"
 	case r.Outcome == outcomeScheduled:
@@ -362,6 +401,7 @@ func (w *switchoverWait) abandon(ctx context.Context, cause error, seen admin.Sw
 // end returns the result, and an error that carries the exit code.
 func (w *switchoverWait) end(r admin.SwitchoverResult, outcome outcome, err error) (*SwitchoverResult, error) {
 	return &SwitchoverResult{
+		Changed:  outcome != outcomeCancelled && outcome != outcomeRolledBack,
 		ID:       w.id,
 		Outcome:  outcome,
 		Phase:    string(r.Phase),

@@ -17,10 +17,12 @@ import (
 	"github.com/pghad/pghad/internal/timectx"
 )
 
-// Repaired is the outcome of Repair.
+// Repaired is the output of store repair -o json. The JSON format is stable.
 type Repaired struct {
-	Node     string
-	KeptData bool
+	task.Change
+	Node     string   `json:"node"`
+	KeptData bool     `json:"kept_data"`
+	Lost     []string `json:"lost"`
 }
 
 // Text describes the new store, and the operator's next steps.
@@ -78,7 +80,7 @@ func Repair(ctx context.Context, ui task.UI, cfg *config.Config, inspect task.In
 	if err := awaitLostSessions(ctx, ui, inspect); err != nil {
 		ui.Sayf("warning: the lost nodes may appear to be running for up to timing.ttl: %v", err)
 	}
-	return &Repaired{Node: cfg.Node, KeptData: keeps}, nil
+	return &Repaired{Changed: true, Node: cfg.Node, KeptData: keeps, Lost: lost}, nil
 }
 
 // awaitLostSessions waits until the sessions of the lost nodes have expired in the repaired store.

@@ -22,6 +22,7 @@ import (
 
 // Rebuilt is the output of rebuild-records -o json. The JSON format is stable.
 type Rebuilt struct {
+	task.Change
 	SystemID string   `json:"system_id"`
 	Primary  string   `json:"primary"`
 	Members  []string `json:"members"`
@@ -68,6 +69,7 @@ func Rebuild(ctx context.Context, s *task.Session, o *operation.Client, without 
 		return nil, s.Explain(ctx, err)
 	}
 	result := &Rebuilt{
+		Changed:  true,
 		SystemID: p.SystemID,
 		Primary:  p.Quorum.Primary.Node,
 		Members:  []string{},
@@ -86,6 +88,7 @@ func Rebuild(ctx context.Context, s *task.Session, o *operation.Client, without 
 
 // Forgotten is the output of forget. The JSON format is stable.
 type Forgotten struct {
+	task.Change
 	Cluster string `json:"cluster"`
 	Keys    int    `json:"keys"` // the number of deleted keys
 	// Members lists the nodes of an embedded store, each of which must run forget.
@@ -94,8 +97,14 @@ type Forgotten struct {
 	onlyHere bool
 }
 
+// NothingToForget is the result for a cluster that has no records.
+func NothingToForget(cluster string) *Forgotten { return &Forgotten{Cluster: cluster} }
+
 // Text describes what was deleted.
 func (f *Forgotten) Text() string {
+	if !f.Changed {
+		return fmt.Sprintf("the store has no records of cluster %s; nothing was changed\n", f.Cluster)
+	}
 	if f.onlyHere {
 		return fmt.Sprintf("cluster %s is forgotten on this node; the records are gone once you have done this on each of %s\n", f.Cluster, strings.Join(f.Members, ", "))
 	}
@@ -116,7 +125,7 @@ func Forget(ctx context.Context, s *task.Session, o *operation.Client, now store
 	if err != nil {
 		return nil, s.Explain(ctx, err)
 	}
-	return &Forgotten{Cluster: s.Cluster, Keys: deleted}, nil
+	return &Forgotten{Changed: true, Cluster: s.Cluster, Keys: deleted}, nil
 }
 
 // ForgetEmbedded discards this node's copy of the embedded etcd data while the embedded etcd is
@@ -133,5 +142,5 @@ func ForgetEmbedded(ctx context.Context, s *task.Session, cfg *config.Config) (*
 		return nil, err
 	}
 	members := slices.Sorted(maps.Keys(embedded.Current(cfg).DCS.Embedded.Members))
-	return &Forgotten{Cluster: cfg.Cluster, Members: members, onlyHere: true}, nil
+	return &Forgotten{Changed: true, Cluster: cfg.Cluster, Members: members, onlyHere: true}, nil
 }

@@ -7,6 +7,7 @@ const (
 	ExitUsage   = 2 // usage or configuration error; nothing was changed
 	ExitFailed  = 3 // the operation failed, or the cluster is unreachable
 	ExitUnknown = 4 // the operation may or may not have taken effect
+	ExitDiffers = 5 // a dry run has found something to change
 )
 
 // Error is an error with an explicit exit code.

@@ -62,9 +62,7 @@ func TestMembership(t *testing.T) {
 	s.Must("n1", "remove", "n3", "--yes")
 	await(3, 1)
 
-	if _, err := s.Run("n1", "switchover", "--to", "n4", "--yes"); err != nil {
-		s.Must("n1", "switchover", "--to", "n5", "--yes") // n4 is the leader already.
-	}
+	s.Must("n1", "switchover", "--to", "n4", "--yes")
 	await(3, 1)
 	lose("n4", "n5")
 	_, err := s.Run("n1", "why")

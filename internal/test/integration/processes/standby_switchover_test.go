@@ -27,10 +27,11 @@ func TestStandbySwitchover(t *testing.T) {
 		site.servers[name] = site.postmaster(name)
 	}
 
-	_, err := site.Command(site.waitCtx(), "switchover", "--to", leader, "--yes")
-	require.ErrorContains(t, err, leader+" is already the standby leader")
+	out, err := site.Command(site.waitCtx(), "switchover", "--to", leader, "--yes", "-o", "json")
+	require.NoError(t, err)
+	require.Contains(t, out, `"changed": false`)
 	to := site.other(leader)
-	out, err := site.Command(site.waitCtx(), "switchover", "--to", to, "--yes")
+	out, err = site.Command(site.waitCtx(), "switchover", "--to", to, "--yes")
 	require.NoError(t, err)
 	require.Contains(t, out, "done: "+to+" is the standby leader")
 	require.Equal(t, to, site.awaitFollowing(3))

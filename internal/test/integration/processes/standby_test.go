@@ -124,9 +124,9 @@ func TestStandbyCluster(t *testing.T) {
 	require.Positive(t, report.Acknowledged)
 	_, err = site.Query(site.waitCtx(), promoted, "CREATE TABLE own (id int)")
 	require.NoError(t, err)
-	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes")
-	require.Error(t, err)
-	require.Contains(t, strings.ToLower(out+err.Error()), "is not a standby cluster")
+	out, err = site.Command(site.waitCtx(), "promote-cluster", "--yes", "-o", "json")
+	require.NoError(t, err)
+	require.Contains(t, out, `"changed": false`)
 }
 
 // TestSitesSwapRoles demotes a cluster and promotes its standby cluster. The demotion is refused
