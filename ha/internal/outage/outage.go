@@ -43,7 +43,7 @@ func (t *Tracker) Observe(v View) {
 	if v.Records != nil {
 		t.readStatus(v)
 	}
-	if t.receivesCommits(v) {
+	if t.receivesCommits(v) || t.findsServingPrimary(v.Server) {
 		t.noteOthersWrite(v.Wall)
 	}
 	t.received = v.Server.Received
@@ -60,9 +60,10 @@ func (t *Tracker) Observe(v View) {
 func (t *Tracker) readStatus(v View) {
 	status := v.Records.Status
 	sampled := v.Records.Replics.Value.Sampled
-	isKnown := status.Revision == t.revision || t.wasPrimary && status.Value.Leader == v.Name
+	// This agent may publish a status before it has seen a commit, so only its predecessor's is evidence.
+	isOwn := status.Value.Leader == v.Name && !t.readAt.IsZero()
 	switch last := status.Value.Outages.Last(); {
-	case isKnown:
+	case isOwn, status.Revision == t.revision:
 	case last.Lasts():
 		t.noteOthersWrite(earlier(last.From, v.Wall))
 	case status.Value.Gate == "open" && status.Value.CannotCommit == "":
@@ -87,6 +88,12 @@ func (t *Tracker) receivesCommits(v View) bool {
 	// A primary also writes WAL while it shuts down, and while its commits wait for other standbys.
 	isStopping := v.Records.SwitchoverState.Value == record.SwitchoverStopping
 	return !isStopping && !v.Records.Status.Value.Outages.Last().Lasts()
+}
+
+// findsServingPrimary reports whether the server has kept serving while this node had no agent.
+func (t *Tracker) findsServingPrimary(server pg.Status) bool {
+	isNewAgent := !t.wasPrimary && !t.interrupted
+	return isNewAgent && server.IsPrimary() && server.GateOpen && server.WaitingCommit == 0
 }
 
 func (t *Tracker) noteOthersWrite(at time.Time) {

@@ -75,6 +75,11 @@ func TestLastWriteOfAnotherNode(t *testing.T) {
 			n.records.Status.Value.Outages = stored.Outages{{From: second(4)}}
 			n.pass(5, 1)
 		}, 5},
+		"its new agent has published": {func(n *node) {
+			n.pass(5, 0)
+			n.publish(5)
+			n.records.Status.Value.Leader = "b"
+		}, 0},
 		"a winner has never served": {func(n *node) {
 			n.pass(5, 1)
 			n.publish(6)
@@ -116,6 +121,19 @@ func TestOwnOutage(t *testing.T) {
 	n.publish(40)
 	n.pass(1, 0)
 	require.Zero(t, n.Own(), "another node has written")
+}
+
+func TestPrimaryWithoutAgent(t *testing.T) {
+	t.Parallel()
+	for waiting, want := range map[uint64]int{0: 30, 700: 0} {
+		n := newStandby()
+		n.now = 29
+		n.server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true, WaitingCommit: waiting}
+		n.pass(1, 0)
+		n.Blocked("stalled")
+		n.pass(5, 0)
+		require.Equal(t, second(want), n.Lasting().From, "waiting commit %d", waiting)
+	}
 }
 
 func TestNewClusterHasNoOutage(t *testing.T) {
