@@ -15,8 +15,6 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/replace"
 	"github.com/pghad/pghad/internal/app/task"
@@ -122,7 +120,7 @@ type scratch struct {
 const (
 	// scratchLock is never removed. It shows that the directory is pghad's own.
 	scratchLock = "lock"
-	// ownStorage exists once checkOwnStorage has succeeded.
+	// ownStorage exists once the copy's links are known to lead to its own files; see pitr.DropForeignLinks.
 	ownStorage = "own-storage"
 )
 
@@ -265,47 +263,26 @@ func (s *scratch) copy(ctx context.Context, backup pitr.Backup) (backedUp, time.
 		s.useBinariesOf(s.server.DataDir)
 	}
 	s.Say("recovering into " + s.server.DataDir)
-	began := time.Now()
 	backup.CopyOnly = true
 	err := s.restore(ctx, backup)
 	if errors.Is(err, pg.ErrUnsupported) && s.useBinariesOf(s.server.DataDir) {
 		s.Say("the backup is from another major version; starting again with its binaries")
+		// The backup tool may refuse the files of the first attempt in a tablespace.
+		if err := s.User.WriteFile(s.path(ownStorage), nil); err != nil {
+			return backedUp{}, time.Time{}, err
+		}
+		if err := s.discard(); err != nil {
+			return backedUp{}, time.Time{}, err
+		}
 		err = s.restore(ctx, backup)
 	}
 	if !errors.Is(err, pitr.ErrCopied) {
 		return backedUp{}, time.Time{}, err
 	}
-	if err := checkOwnStorage(s.server.DataDir, began); err != nil {
-		return backedUp{}, time.Time{}, task.Refused(err)
-	}
 	if err := s.User.WriteFile(s.path(ownStorage), nil); err != nil {
 		return backedUp{}, time.Time{}, err
 	}
 	return prepareCopy(s.User, s.server.DataDir)
-}
-
-// checkOwnStorage returns an error if a link in a copy leads to files that existed before the copy began.
-// A command such as cp copies only the link, so recovery would change the backup itself, or a server's data.
-func checkOwnStorage(dir string, began time.Time) error {
-	const timestampError = time.Second // File systems round the time, or use a coarse clock.
-	paths, err := filepath.Glob(filepath.Join(datadir.EscapeGlob(dir), "pg_tblspc", "*", "PG_"+datadir.RestoredMajor(dir)+"_*"))
-	if err != nil {
-		return err
-	}
-	for _, path := range paths {
-		var stat unix.Stat_t
-		if err := unix.Stat(path, &stat); err != nil {
-			return fmt.Errorf("could not inspect %s: %w", path, err)
-		}
-		if time.Unix(stat.Ctim.Unix()).Before(began.Add(-timestampError)) {
-			return fmt.Errorf("backup.command did not restore the tablespace that %s leads to; make it copy the tablespace and change the link", filepath.Dir(path))
-		}
-	}
-	// The WAL directory of a running server changes all the time, so its age proves nothing.
-	if target, err := os.Readlink(filepath.Join(dir, "pg_wal")); err == nil {
-		return fmt.Errorf("backup.command restored pg_wal as a link to %s; make it restore a directory", target)
-	}
-	return nil
 }
 
 func (s *scratch) restore(ctx context.Context, backup pitr.Backup) error {

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -156,16 +155,6 @@ func TestSharedFilesAreRefused(t *testing.T) {
 		require.Error(t, opener.checkIndependent(dir), shared)
 		require.NoError(t, os.Remove(shared))
 	}
-}
-
-func TestCopyMustHaveItsOwnStorage(t *testing.T) {
-	t.Parallel()
-	dir := directoryWith(t, map[string]string{"PG_VERSION": "15\n", "pg_tblspc/x": ""})
-	require.NoError(t, os.Symlink(directoryWith(t, map[string]string{"PG_15_1/1": ""}), dir+"/pg_tblspc/1"))
-	require.NoError(t, checkOwnStorage(dir, time.Now().Add(-time.Hour)))
-	require.Error(t, checkOwnStorage(dir, time.Now().Add(time.Hour)), "the tablespace is older than the copy")
-	require.NoError(t, os.Symlink(t.TempDir(), dir+"/pg_wal"))
-	require.Error(t, checkOwnStorage(dir, time.Now().Add(-time.Hour)))
 }
 
 func TestScratchDirectoryMustBeOwn(t *testing.T) {

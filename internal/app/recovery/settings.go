@@ -55,7 +55,7 @@ func readBackedUp(dir string) backedUp {
 	return found
 }
 
-var errNotSaved = errors.New("the backup has no " + config.SavedFile + ", as one from an earlier release or another server")
+var errNotSaved = errors.New("the backup is from an earlier release or a server without pghad, so it has no " + config.SavedFile)
 
 func readSaved(dir string) (found backedUp, _ error) {
 	text, errSaved := host.ReadIfExists(filepath.Join(dir, config.SavedFile))
@@ -76,7 +76,7 @@ func readSaved(dir string) (found backedUp, _ error) {
 // derive returns the settings that PostgreSQL's own files reveal. The cause is the error of readSaved.
 func derive(dir string, cause error) (found backedUp) {
 	found.lose("mode, failover, timing, slots and pghad's other settings",
-		cause.Error()+"; they have their defaults, and the parameters and access rules are in the nodes' files instead of the cluster-wide configuration")
+		cause.Error()+"; these settings have their defaults, and the parameters and access rules are in the nodes' files instead of the cluster-wide configuration")
 	inputs, err := conf.ReadInputs(dir)
 	if err != nil { // A rule that is missing could have rejected clients that a later rule admits.
 		inputs.HBA = nil

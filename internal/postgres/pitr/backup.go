@@ -50,7 +50,7 @@ type Backup struct {
 	// open for reading on the controller's socket. Its error fails the restore.
 	Review func() error `json:"-"`
 	// CopyOnly makes Restore return ErrCopied before recovery. A later call for the same backup and
-	// target recovers that copy.
+	// target recovers that copy. The copy must not link to existing files; see DropForeignLinks.
 	CopyOnly bool `json:"-"`
 	// Growing is true if a cluster may archive further WAL while recovery runs to the end of the archive.
 	Growing bool `json:"-"`

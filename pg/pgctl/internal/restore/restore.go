@@ -81,8 +81,15 @@ func (r *Restore) Copy(ctx context.Context) error {
 	}
 	r.Backup.Reportf("restoring the base backup with %s", filepath.Base(argv[0]))
 	stop := r.reportPeriodically(ctx, func() string { return fmt.Sprintf("restored %d MB", directorySize(r.Shell.DataDir)>>20) })
+	began := time.Now() // to compare with the times of files
 	_, err := r.Programs.Execute(ctx, process.Tool{Argv: argv, Configured: r.Backup.Command, Env: []string{anyTimeline}})
 	stop()
+	// This comes before every other error, because the caller then deletes the copy with its tablespaces.
+	if r.Backup.CopyOnly {
+		if err := pitr.DropForeignLinks(r.Shell.User, r.Shell.DataDir, began); err != nil {
+			return err
+		}
+	}
 	if err != nil {
 		return diagnose.ToolFault(r.Shell.DataDir, "", err)
 	}
