@@ -321,16 +321,12 @@ func (c *cluster) started(n *node) {
 // createNodes creates a cluster of three nodes.
 func (c *cluster) createNodes() {
 	c.t.Helper()
-	var list, zones []string
-	options := ""
 	for i := range 3 {
 		if i == 2 && c.layout != layoutServers {
-			n := c.newWitnessHost(c.newName(), "")
-			options = " --witness " + n.name + "=" + n.address
-			continue
+			c.newWitnessHost(c.newName(), "")
+		} else {
+			c.newHost(c.newName(), "")
 		}
-		n := c.newHost(c.newName(), "")
-		list = append(list, n.name+"="+n.address)
 	}
 	for _, n := range c.hosts {
 		if m, ok := n.machine.(*container); ok && m.site.release != "" && c.seed%2 == 1 && c.layout == layoutServers {
@@ -338,21 +334,8 @@ func (c *cluster) createNodes() {
 			c.check(m.installPghad(c.t.Context(), m.site.release))
 		}
 	}
-	if c.layout == layoutZones {
-		for _, n := range c.hosts {
-			zones = append(zones, n.name+"="+c.zoneOf(n.name))
-		}
-		options += " --zones " + strings.Join(zones, ",")
-	}
 	first := c.hosts[0]
-	c.authority = first
-	command := "init --cluster orders --nodes " + strings.Join(list, ",") + options
-	c.pghad(first, command)
-	c.started(first)
-	for _, n := range c.hosts[1:] {
-		c.join(first, n)
-	}
-	c.awaitHealthy()
+	command := c.initCluster(c.hosts, "")
 	if !c.released {
 		authority := c.secret(first, "ca.crt")
 		c.pghad(first, command)
@@ -361,6 +344,31 @@ func (c *cluster) createNodes() {
 		require.Error(c.t, err, "init must refuse other arguments")
 		c.verifyPrivileges()
 	}
+}
+
+// initCluster runs `pghad init` on the first host, and joins the others. It returns the command.
+func (c *cluster) initCluster(hosts []*node, options string) string {
+	c.t.Helper()
+	command := "init --cluster orders" + options
+	for _, n := range hosts {
+		flag := " --nodes "
+		if n.witness {
+			flag = " --witness "
+		}
+		command += flag + n.name + "=" + n.address
+		if c.layout == layoutZones {
+			command += " --zones " + n.name + "=" + c.zoneOf(n.name)
+		}
+	}
+	first := hosts[0]
+	c.authority = first
+	c.pghad(first, command)
+	c.started(first)
+	for _, n := range hosts[1:] {
+		c.join(first, n)
+	}
+	c.awaitHealthy()
+	return command
 }
 
 func (c *cluster) startClient() {
@@ -402,9 +410,7 @@ func (c *cluster) create() {
 	c.verifyAccess()
 }
 
-// addArchiveSettings adds the settings from docs/backup.md to a node's configuration file.
-func (c *cluster) addArchiveSettings(n *node) {
-	settings := `
+const pgBackRestSettings = `
 backup:
   command: [/usr/bin/pgbackrest, --stanza=orders, "--pg1-path={dir}", "--type={target}", "--target={value}", restore]
   restore_command: pgbackrest --stanza=orders archive-get %f "%p"
@@ -412,6 +418,10 @@ postgres:
   archive:
     command: pgbackrest --stanza=orders archive-push %p
 `
+
+// addArchiveSettings adds the settings from docs/backup.md to a node's configuration file.
+func (c *cluster) addArchiveSettings(n *node) {
+	settings := pgBackRestSettings
 	if d, ok := c.site.(*directories); ok {
 		const command = "mkdir -p %[1]s && test ! -f %[1]s/%%f && cp %%p %[1]s/%%f || cmp -s %%p %[1]s/%%f"
 		settings = fmt.Sprintf("\npostgres:\n  archive:\n    command: "+command+"\n", d.archiveOfServer())

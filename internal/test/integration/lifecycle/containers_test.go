@@ -89,6 +89,7 @@ func newImage(t *testing.T, release string) *image {
 	// pg_upgrade in the cache. Debian's default cluster remains, and starts at boot.
 	require.NoError(t, shell(t.Context(), `cp "$2/examples/pghad.service" "$1/lib/systemd/system"; cd "$1"
 		rm -r "usr/lib/postgresql/$6"; ln -s "$5/postgres/$6" usr/lib/postgresql
+		cp -r "$5/modules" usr/lib/pghad; chmod -R a+rX usr/lib/pghad
 		cp "$3/pghad" "$3/pghad-guard" usr/bin; ln -sf "$5/pgbackrest/usr/bin/pgbackrest" usr/bin
 		chroot . install -d -o postgres -g postgres -m 700 "$4" /var/log/pgbackrest`,
 		i.root, repository, i.current, tablespaceDir, i.cache, strconv.Itoa(firstMajor)))

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -272,22 +270,16 @@ func (c *cluster) interruptUpgrade(primary *node, command []string) (saved rows,
 	return saved, upgraded
 }
 
-// loseAllData follows the disaster recovery procedure. Either the hosts are lost too, or only their
-// PostgreSQL data and state are lost and the store survives.
+// loseAllData restores the latest backup after all PostgreSQL data and state are lost. The store survives.
 func (c *cluster) loseAllData() {
 	if !c.backedUp {
 		c.backUp()
 	}
 	archived := c.client.snapshot()
 	c.verifyArchiving()
-	storeLost := c.random.IntN(2) == 0
-	if storeLost {
-		c.replaceAllHosts()
-	} else {
-		c.stop(c.primaryLast()...)
-		for _, n := range c.servers() { // A witness keeps its WAL, which is of no use now.
-			c.must(n, "sh", "-ec", `rm -rf "$0" "$0".pghad "$1"/*`, dataDir, tablespaceDir)
-		}
+	c.stop(c.primaryLast()...)
+	for _, n := range c.servers() { // A witness keeps its WAL, which is of no use now.
+		c.must(n, "sh", "-ec", `rm -rf "$0" "$0".pghad "$1"/*`, dataDir, tablespaceDir)
 	}
 	c.client.mayLoseSince(archived)
 	first := c.pickServer()
@@ -296,65 +288,7 @@ func (c *cluster) loseAllData() {
 	for _, n := range append([]*node{first}, c.others(first)...) {
 		c.must(n, "systemctl", "start", "--no-block", "pghad")
 	}
-	if storeLost {
-		c.recreateStore()
-	}
 	c.awaitHealthy()
-	if storeLost {
-		c.editConfig(true)
-	}
 	c.retained = &retained{command: "restore"}
 	c.finish()
-}
-
-// recreateStore creates an empty store, which can be necessary if the configuration files list
-// different members.
-func (c *cluster) recreateStore() {
-	oldest := c.servers()[0]
-	lists := map[string]bool{}
-	var uninformed []*node
-	for _, n := range c.nodes {
-		text, err := os.ReadFile(n.path(configFile))
-		c.check(err)
-		list := strings.Join(slices.Sorted(slices.Values(regexp.MustCompile(`[0-9.]+:2380`).FindAllString(string(text), -1))), " ")
-		lists[list] = true
-		if !strings.Contains(list, oldest.address+":") {
-			uninformed = append(uninformed, n)
-		}
-	}
-	if len(lists) == 1 {
-		return
-	}
-	c.until("the store to be repaired", func() error { // fails until the agent has started
-		_, err := c.try(oldest, "pghad", "store", "repair", "--yes")
-		if err != nil && strings.Contains(err.Error(), "there is nothing to repair") {
-			return nil // the nodes that share a list have created the store by themselves
-		}
-		return err
-	})
-	for _, n := range uninformed {
-		c.enroll(n)
-	}
-}
-
-// replaceAllHosts replaces every host with an empty one that has a copy of the configuration.
-func (c *cluster) replaceAllHosts() {
-	old := c.nodes
-	saved := filepath.Join(c.logs, "configuration")
-	for _, n := range old {
-		c.check(shell(c.t.Context(), `mkdir -p "$2"; cp -a "$1/pghad" "$1/pghad.yaml" "$2"`, n.path("/etc"), filepath.Join(saved, n.name)))
-	}
-	c.destroy(old...)
-	for _, lost := range old {
-		n := c.newHostLike(lost, lost.address)
-		c.check(shell(c.t.Context(), `cp -a "$1"/* "$2"`, filepath.Join(saved, n.name), n.path("/etc")))
-		// This procedure runs neither init nor join, so the operator stops Debian's default cluster.
-		c.must(n, "sh", "-c", stopDefaultCluster)
-		c.must(n, "systemctl", "enable", "pghad")
-		c.nodes = append(c.nodes, n)
-		if lost == c.authority {
-			c.authority = n
-		}
-	}
-	c.check(os.RemoveAll(saved))
 }

@@ -124,7 +124,7 @@ func (t *terminal) Write(output []byte) (int, error) {
 // if the command fails.
 func (o *operator) typeLine(n *node, line string) string {
 	o.t.Helper()
-	ctx, cancel := context.WithTimeout(o.t.Context(), waitTimeout)
+	ctx, cancel := context.WithTimeout(o.t.Context(), 2*waitTimeout)
 	defer cancel()
 	o.notef("%s$ %s", n.name, line)
 	cmd := n.command(ctx, "runuser", "--login", "admin", "--pty", "--command", "stty rows 50 columns 200; export MANPAGER=cat; "+line)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -461,17 +460,6 @@ func (o *operator) followDisaster() {
 	o.verifyLedger()
 	o.equal(before, o.restorableSettings(o.primary()))
 	o.pghad(o.primary(), "check --archive")
-}
-
-// restorableSettings returns a primary's parameters, access rules and cluster-wide configuration, except
-// for the parameters that describe its host or its current role.
-func (o *operator) restorableSettings(primary *node) string {
-	return strings.Join([]string{
-		o.sql(primary, `SELECT name || '=' || setting FROM pg_settings WHERE name NOT IN ('listen_addresses', 'pghad.revision',
-			'synchronous_standby_names', 'ssl_ca_file', 'ssl_cert_file', 'wal_init_zero', 'wal_recycle') ORDER BY name`),
-		o.sql(primary, "SELECT (type, database, user_name, address, netmask, auth_method, options)::text FROM pg_hba_file_rules ORDER BY line_number"),
-		regexp.MustCompile(`(?m)^#.*`).ReplaceAllString(o.pghad(primary, "show-config --record"), ""),
-	}, "\n")
 }
 
 // backUpOn runs a backup command on the repository host.

@@ -50,6 +50,7 @@ var tasks = map[string]task{
 	"lose-host":                {run: func(c *cluster) { c.loseHosts(c.pick(c.authority)) }},
 	"lose-two-hosts":           {run: (*cluster).loseTwoHosts},
 	"lose-first-host":          {run: (*cluster).loseFirstHost},
+	"lose-all-hosts":           {run: (*cluster).loseAllHosts, possible: (*cluster).retainsNothing, weight: 3},
 	"lose-all-data":            {run: (*cluster).loseAllData, possible: (*cluster).retainsNothing, weight: 3},
 	"reboot":                   {run: (*cluster).rebootAll},
 	"interrupt":                {run: (*cluster).interruptCommand},
