@@ -31,7 +31,7 @@ var sudoCommands = []string{
 	"reinit --yes db1", "remove --yes db2", "maintenance enable", "maintenance disable", "promote-cluster --yes", "demote-cluster --yes",
 	"rebuild-records --yes", "forget --yes", "store members", "store repair --yes", "store snapshot store.db", "store restore --yes store.db",
 	"restore --yes --latest", "restore --yes --undo", "restore --yes --finish", "upgrade --check", "upgrade --yes --to 18", "restore --yes --immediate",
-	"upgrade --yes", "upgrade --yes --undo",
+	"upgrade --yes", "upgrade --yes --undo", "open " + decoyDir + " -- psql -c SELECT",
 	"migrate --from-patroni /etc/patroni.yml", "migrate --undo", "leave --yes", "rotate passwords --bundles 1", "rotate certificates --bundles 2",
 	"rotate ca --bundles 3", "rotate all --ssh --bundles 4", "bundle db1", "join --timeout 5s db1.bundle",
 }
