@@ -4,11 +4,17 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"reflect"
 	"regexp"
+	"slices"
 	"strings"
 )
+
+// replayParameters differ on purpose on delayed replicas and those for long queries. They have no effect
+// on a primary, so a failover changes nothing.
+var replayParameters = []string{"recovery_min_apply_delay", "max_standby_streaming_delay", "max_standby_archive_delay"}
 
 // Digests returns a short hash of each setting that should be equal on all nodes. Settings that
 // have their default value are omitted. The node's own directories are ignored in the values.
@@ -17,9 +23,11 @@ import (
 func (c *Config) Digests() map[string]string {
 	defaults := &loader{keys: Keys(), config: &Config{}}
 	defaults.defaults()
+	c = c.clone()
+	c.Postgres.Parameters = maps.Clone(c.Postgres.Parameters)
+	maps.DeleteFunc(c.Postgres.Parameters, func(name, _ string) bool { return slices.Contains(replayParameters, strings.ToLower(name)) })
 	// Such nodes trust a further CA for servers, because one of them has kept its own certificate.
 	if ca := c.Postgres.Parameters["ssl_ca_file"]; ca != "" && ca == c.API.TLS.CAFile && ca != c.Postgres.Replication.SSLRootCert {
-		c = c.clone()
 		c.Postgres.Parameters = mergeFold(c.Postgres.Parameters, map[string]string{"ssl_cert_file": "", "ssl_key_file": ""})
 	}
 	digests := map[string]string{}

@@ -19,6 +19,8 @@ func TestDigests(t *testing.T) {
 	}
 	const archive = "PGHAD_POSTGRES_ARCHIVE_COMMAND=archive %p --data "
 	require.Empty(t, digests("/one"))
+	require.Empty(t, digests("/one", "PGHAD_POSTGRES_PARAMETERS={recovery_min_apply_delay: 1h}"))
+	require.NotEmpty(t, digests("/one", "PGHAD_POSTGRES_PARAMETERS={recovery_min_apply_delay: 1h, work_mem: 1GB}"))
 	one := digests("/one", archive+"/one")
 	require.Regexp(t, "^[0-9a-f]{4}$", one["postgres.archive.command"])
 	require.Equal(t, one, digests("/two", archive+"/two"))

@@ -34,7 +34,9 @@ type fileSetting struct {
 var tlsFileParameters = []string{"ssl_cert_file", "ssl_key_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file"}
 
 // hostParameters are expected to differ between servers.
-var hostParameters = append([]string{"recovery_min_apply_delay", "external_pid_file", "log_directory", "syslog_ident"}, tlsFileParameters...)
+var hostParameters = append([]string{
+	"recovery_min_apply_delay", "max_standby_streaming_delay", "max_standby_archive_delay", "external_pid_file", "log_directory", "syslog_ident",
+}, tlsFileParameters...)
 
 // maxParameterHashes limits the size of a node's record.
 const maxParameterHashes = 200
