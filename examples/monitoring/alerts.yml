@@ -134,7 +134,10 @@ groups:
           description: "Run `pghad history` to see the cause and whether commits were lost."
 
       - alert: PghadReplicaAway
-        expr: patroni_replica == 1 and patroni_postgres_streaming == 0
+        # A replica does not stream while it is being cloned, or while it delays the replay of its last WAL.
+        expr: |
+          patroni_replica == 1 and patroni_postgres_streaming == 0
+          unless (patroni_postgres_state == 4 or pghad_replay_delayed == 1)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -142,7 +145,10 @@ groups:
           runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#node_down
 
       - alert: PghadReplicaLag
-        expr: pghad_member_replay_lag_bytes > 256 * 1024 * 1024
+        # Delayed replicas and those for long queries lag on purpose. PghadReplayBehind reports it if that is harmful.
+        expr: |
+          pghad_member_replay_lag_bytes > 256 * 1024 * 1024
+          unless on (scope, member) label_replace(pghad_replay_delayed == 1, "member", "$1", "name", "(.*)")
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -157,6 +163,22 @@ groups:
         annotations:
           summary: "{{ $labels.scope }}: unreplayed WAL on {{ $labels.name }} would delay a failover"
           runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#replay_lag
+
+      - alert: PghadSourceAway
+        expr: max by (scope) (pghad_source_streaming) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Standby cluster {{ $labels.scope }} is not streaming from its source"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#standby-cluster-behind
+
+      - alert: PghadSourceLag
+        expr: max by (scope) (pghad_source_lag_bytes) > 256 * 1024 * 1024
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Standby cluster {{ $labels.scope }} is {{ $value | humanize1024 }}B behind its source"
+          runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#standby-cluster-behind
 
       - alert: PghadSlotKeepsWAL
         expr: pghad_slot_retained_wal_bytes > 10 * 1024 * 1024 * 1024
@@ -194,8 +216,16 @@ groups:
           description: "Run `pghad list` to see the problems and their codes."
 
       - alert: PghadHealth
-        # Other alerts cover the excluded codes.
-        expr: max by (scope, code) (pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved|wraparound|replay_lag|store_read_only"}) > 0
+        # Other alerts cover the excluded codes. A cluster that has only one node is not meant to survive a failure.
+        expr: |
+          max by (scope, code) (
+            pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved|wraparound|replay_lag|store_read_only"} > 0
+            unless (
+              pghad_health_warnings{code=~"standbys|store_members"}
+              and on (scope) count by (scope) (patroni_primary) == 1
+              and on (scope) pghad_health_warnings{code="node_down"} == 0
+            )
+          )
         for: 10m
         labels: {severity: warning}
         annotations:

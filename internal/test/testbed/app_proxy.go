@@ -19,7 +19,7 @@ type AppProxy struct {
 
 // NewAppProxy prepares a proxy without starting it. It creates dir, in which the proxy runs. caFile is
 // empty if the agents do not use TLS.
-func NewAppProxy(binary, dir string, agents []string, caFile string) (*AppProxy, error) {
+func NewAppProxy(binary, dir string, agents []string, caFile string, flags ...string) (*AppProxy, error) {
 	ports, err := FreePorts(1)
 	if err != nil {
 		return nil, err
@@ -28,7 +28,11 @@ func NewAppProxy(binary, dir string, agents []string, caFile string) (*AppProxy,
 	p.Server = NewServer(ServerConfig{
 		Name: "pghad proxy", Log: filepath.Join(dir, "proxy.log"),
 		Command: func() (*exec.Cmd, error) {
-			cmd := exec.Command(binary, "proxy", "--listen", p.Address, "--agents", strings.Join(agents, ","), "--ca-file="+caFile) //nolint:gosec // the binary under test
+			cmd := exec.Command(binary, "proxy", "--listen", p.Address, "--agents", strings.Join(agents, ",")) //nolint:gosec // the binary under test
+			if caFile != "" {
+				cmd.Args = append(cmd.Args, "--ca-file", caFile)
+			}
+			cmd.Args = append(cmd.Args, flags...)
 			cmd.Dir = dir
 			cmd.Env = append(os.Environ(), "STATE_DIRECTORY="+dir)
 			return cmd, nil

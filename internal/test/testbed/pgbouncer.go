@@ -28,6 +28,8 @@ type PgBouncerConfig struct {
 
 	Binary string   // pghad, for the driver
 	Agents []string // the URLs of the agents, for the driver
+	// MetricsListen, if set, is the address at which the driver serves its metrics.
+	MetricsListen string
 }
 
 // PgBouncer is a PgBouncer on loopback with the configuration in examples/pgbouncer. The
@@ -73,6 +75,9 @@ func NewPgBouncer(cfg PgBouncerConfig) (*PgBouncer, error) {
 	args := []string{"pgbouncer", "--agents", strings.Join(cfg.Agents, ","), "--database", cfg.Database, "--file", p.File, "--console", p.Console}
 	if cfg.CAFile != "" {
 		args = append(args, "--ca-file", cfg.CAFile)
+	}
+	if cfg.MetricsListen != "" {
+		args = append(args, "--metrics-listen", cfg.MetricsListen)
 	}
 	p.Driver = NewServer(ServerConfig{
 		Name: "pghad pgbouncer", Log: filepath.Join(cfg.Dir, "driver.log"),

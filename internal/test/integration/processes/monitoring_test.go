@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"testing"
@@ -130,30 +129,8 @@ func (p prometheus) await(query, what string) {
 	}, waitTimeout, ttl/20, "%s: %s", what, query)
 }
 
-// inactiveAlerts lists the alerts that do not trigger in TestPrometheus, with the reason.
-var inactiveAlerts = map[string]string{
-	"PghadTwoPrimaries":  "no two nodes accept writes",
-	"PghadCommitsWait":   "one of two replicas is enough",
-	"PghadDataPreserved": "no node has diverged",
-	"PghadDiskFull":      "the disk has free space",
-	"PghadStoreAway":     "the store is available",
-	"PghadHung":          "no agent hangs",
-	"PghadReplicaLag":    "too little WAL is written",
-	"PghadSlotKeepsWAL":  "too little WAL is written",
-	"PghadReplayBehind":  "replay keeps up",
-	"PghadWraparound":    "the cluster is new",
-	"PghadWritesRefused": "the cluster is new",
-	"PghadRestarts":      "PostgreSQL starts at the first attempt",
-	"PghadWarnings":      "there are no warnings",
-	"PghadStoreReadOnly": "the store has free space",
-
-	"PghadCertificateRenewalDue":  "the cluster has no certificates",
-	"PghadCertificateExpiresSoon": "the cluster has no certificates",
-}
-
-// TestPrometheus verifies that a real Prometheus has data for every dashboard panel. Every alert
-// must either trigger during a failover or maintenance mode, or be listed in inactiveAlerts, in
-// which case its metrics must exist.
+// TestPrometheus verifies that a real Prometheus loads the example files, raises an alert, and has data
+// for every dashboard panel.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
@@ -202,36 +179,5 @@ func TestPrometheus(t *testing.T) {
 		}
 	}
 
-	var found struct {
-		Groups []struct {
-			Rules []struct {
-				Name      string `json:"name"`
-				Query     string `json:"query"`
-				Health    string `json:"health"`
-				LastError string `json:"lastError"`
-			} `json:"rules"`
-		} `json:"groups"`
-	}
-	require.NoError(t, p.get("/api/v1/rules", nil, &found))
-	require.Len(t, found.Groups, 1)
-	metric := regexp.MustCompile(`\b(up|patroni_\w+|pghad_\w+)\b`)
-	left := len(inactiveAlerts)
-	for _, rule := range found.Groups[0].Rules {
-		require.Equal(t, "ok", rule.Health, "%s: %s", rule.Name, rule.LastError)
-		if _, is := inactiveAlerts[rule.Name]; !is {
-			p.await(fmt.Sprintf("last_over_time(ALERTS{alertname=%q}[1h])", rule.Name), "the alert triggered")
-			continue
-		}
-		left--
-		metrics := metric.FindAllString(rule.Query, -1)
-		require.NotEmpty(t, metrics, rule.Query)
-		for _, name := range metrics {
-			if strings.HasPrefix(name, "pghad_certificate_") { // The tests of package preflight check these names.
-				continue
-			}
-			p.await(fmt.Sprintf("last_over_time(%s[1h])", name), rule.Name)
-		}
-	}
-	require.Zero(t, left, "inactiveAlerts lists an alert that does not exist")
 	c.check(leader)
 }

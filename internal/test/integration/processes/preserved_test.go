@@ -27,7 +27,6 @@ func TestDamagedPrimaryStartedByHand(t *testing.T) {
 		require.NoError(t, err)
 		return out
 	}
-	data := func(node string) string { return filepath.Join(filepath.Dir(c.configFile(node)), "data") }
 	preserved := func(node string) func(stored.Cluster) bool {
 		return func(now stored.Cluster) bool {
 			published, _ := now.Member(node)
@@ -36,6 +35,32 @@ func TestDamagedPrimaryStartedByHand(t *testing.T) {
 	}
 
 	run("maintenance", "enable", "--wait")
+	c.startDamagedPrimaryByHand()
+
+	c.awaitRecords("b to be preserved", preserved("b"))
+	c.awaitRecords("c to be preserved", preserved("c"))
+	run("maintenance", "disable", "--wait")
+	require.Contains(t, run("list", "-o", "json"), `"preserved"`)
+
+	require.NoError(t, c.StopAgent(c.waitCtx(), "a"))
+	run("failover", "--yes", "--allow-data-loss", "--to", "b")
+	require.NoError(t, c.StartNode("a"))
+	for _, node := range []string{"c", "a"} {
+		c.awaitRecords(node+" to be preserved", preserved(node))
+		run("reinit", node, "--yes")
+		require.FileExists(t, filepath.Join(onlyMatch(t, c.dataDir(node)+".discarded-*"), "PG_VERSION"))
+	}
+	c.awaitHealthy("b")
+	c.superuser("b", "TABLE lost")
+	c.startWriters()
+	c.check("b")
+}
+
+// startDamagedPrimaryByHand kills the server of primary a in maintenance mode, and starts it without the
+// WAL that has created the table "lost". It also stops the writers.
+func (c *cluster) startDamagedPrimaryByHand() {
+	t := c.t
+	t.Helper()
 	c.superuser("a", "CHECKPOINT")
 	at, err := c.Query(c.waitCtx(), "a", "SELECT unnest(ARRAY[file_name, file_offset::text]) FROM pg_walfile_name_offset(pg_current_wal_insert_lsn() + 1)")
 	require.NoError(t, err)
@@ -51,30 +76,12 @@ func TestDamagedPrimaryStartedByHand(t *testing.T) {
 	}
 	offset, err := strconv.ParseInt(at[1], 10, 64)
 	require.NoError(t, err)
-	segment, err := os.OpenFile(filepath.Join(data("a"), "pg_wal", at[0]), os.O_WRONLY, 0)
+	segment, err := os.OpenFile(filepath.Join(c.dataDir("a"), "pg_wal", at[0]), os.O_WRONLY, 0)
 	require.NoError(t, err)
 	_, err = segment.WriteAt(make([]byte, 512), offset)
 	require.NoError(t, err)
 	require.NoError(t, segment.Close())
-	startByHand(t, data("a"))
-
-	c.awaitRecords("b to be preserved", preserved("b"))
-	c.awaitRecords("c to be preserved", preserved("c"))
-	run("maintenance", "disable", "--wait")
-	require.Contains(t, run("list", "-o", "json"), `"preserved"`)
-
-	require.NoError(t, c.StopAgent(c.waitCtx(), "a"))
-	run("failover", "--yes", "--allow-data-loss", "--to", "b")
-	require.NoError(t, c.StartNode("a"))
-	for _, node := range []string{"c", "a"} {
-		c.awaitRecords(node+" to be preserved", preserved(node))
-		run("reinit", node, "--yes")
-		require.FileExists(t, filepath.Join(onlyMatch(t, data(node)+".discarded-*"), "PG_VERSION"))
-	}
-	c.awaitHealthy("b")
-	c.superuser("b", "TABLE lost")
-	c.startWriters()
-	c.check("b")
+	startByHand(t, c.dataDir("a"))
 }
 
 // startByHand starts a server with pg_ctl, as the owner of its data directory.
