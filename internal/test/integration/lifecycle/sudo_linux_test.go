@@ -26,7 +26,7 @@ const (
 
 // sudoCommands lists the commands for a running node. The cluster refuses those that would disrupt it.
 var sudoCommands = []string{
-	"list", "topology", "why", "history", "show-config", "check", "check --archive", "report", "install-module", "dsn --url", "psql -- -c SELECT",
+	"list", "topology", "why", "history", "show-config", "check", "check --archive", "report", "install-module", "dsn --url", "psql -- -c SELECT", "wait --timeout 1s",
 	"edit-config --yes --pg work_mem=$$kB", "switchover --yes --to db1", "failover --yes", "restart --yes --pending", "reload db2",
 	"reinit --yes db1", "remove --yes db2", "maintenance enable", "maintenance disable", "promote-cluster --yes", "demote-cluster --yes",
 	"rebuild-records --yes", "forget --yes", "store members", "store repair --yes", "store snapshot store.db", "store restore --yes store.db",
