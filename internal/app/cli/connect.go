@@ -24,8 +24,9 @@ func (f *connectFlags) add(cmd *cobra.Command) {
 
 func (a *app) dsn() *cobra.Command {
 	var (
-		flags  connectFlags
-		format connect.Format
+		flags   connectFlags
+		format  connect.Format
+		balance bool
 	)
 	cmd := &cobra.Command{
 		Use:   "dsn",
@@ -33,6 +34,11 @@ func (a *app) dsn() *cobra.Command {
 		Long: `dsn prints a connection string that lists all database servers, including those that
 are down. It sets target_session_attrs, so the client finds the primary even after a
 failover, and connect_timeout, so the client skips hosts that are down.
+
+With --role replica, the client falls back to the primary if no replica is left, and the
+string omits replicas with the noloadbalance tag. JDBC chooses a replica at random for
+each connection. So does libpq 16 or later, by default only if the cluster runs such a
+version; override that with --balance or --balance=false.
 
 With --proxy, the string instead names pghad proxy on the application's host.
 
@@ -56,11 +62,14 @@ copy the sslrootcert file to the client's host.
 
 A URL includes the database from initdb.database, its owner and the owner's password,
 so treat it as a secret. Do not pass it in a command's arguments, which other local users
-can read; for psql, use pghad psql --app. Without a URL, the client supplies its own user,
-database and password.`,
-		Example: "  psql \"$(pghad dsn --driver libpq) dbname=orders user=app\"\n  pghad dsn --driver libpq --role replica\n  sudo pghad dsn --url --driver libpq\n  sudo pghad dsn --driver jdbc",
+can read; for psql, use pghad psql --app. --database and --user name others. For another
+user, or without a URL, the client supplies the password.`,
+		Example: "  psql \"$(pghad dsn --driver libpq --database orders --user app)\"\n  pghad dsn --driver libpq --role replica\n  sudo pghad dsn --url --driver libpq\n  sudo pghad dsn --driver jdbc",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
+			if cmd.Flags().Changed("balance") {
+				format.Balance = &balance
+			}
 			return a.runDSN(cmd.Context(), flags, format)
 		}),
 	}
@@ -69,6 +78,9 @@ database and password.`,
 	cmd.Flags().StringVar(&format.Driver, "driver", "", "use the format and the settings of `DRIVER`")
 	cmd.Flags().BoolVar(&format.Pooled, "pgbouncer", false, "connect through PgBouncer on the application's host")
 	cmd.Flags().BoolVar(&format.Proxied, "proxy", false, "connect through pghad proxy on the application's host")
+	cmd.Flags().StringVarP(&format.Database, "database", "d", "", "`NAME` of the database")
+	cmd.Flags().StringVarP(&format.User, "user", "U", "", "`NAME` of the user")
+	cmd.Flags().BoolVar(&balance, "balance", false, "with --role replica, choose a replica at random; the default depends on the driver")
 	cmd.MarkFlagsMutuallyExclusive("proxy", "pgbouncer")
 	return cmd
 }
@@ -82,8 +94,8 @@ func (a *app) runDSN(ctx context.Context, flags connectFlags, format connect.For
 		return err
 	}
 	if a.json {
-		if !format.Generic() {
-			return task.Usage(errors.New("--driver, --proxy and --pgbouncer cannot be used with JSON output"))
+		if !format.Generic() || format.Database != "" || format.User != "" {
+			return task.Usage(errors.New("--driver, --proxy, --pgbouncer, --database and --user cannot be used with JSON output"))
 		}
 		servers.WarnOmitted(ui{app: a})
 		return a.printJSON(servers)

@@ -83,15 +83,15 @@ func TestDriverStrings(t *testing.T) {
 	t.Parallel()
 	first := config.Initdb{Database: "shop:eu", PasswordFile: filepath.Join(t.TempDir(), "password")}
 	require.NoError(t, os.WriteFile(first.PasswordFile, []byte("a&b+\n"), 0o600))
-	const plain = "postgresql://shop%3Aeu:a%26b%2B@h:1/shop%3Aeu?target_session_attrs=standby&connect_timeout=2"
+	const plain = "postgresql://shop%3Aeu:a%26b%2B@h:1/shop%3Aeu?target_session_attrs=prefer-standby&connect_timeout=2"
 	for driver, want := range map[string]string{
 		"":                 plain,
 		driverPgx:          plain,
 		driverSubscription: strings.TrimSuffix(plain, "&connect_timeout=2") + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=3&tcp_user_timeout=3000",
 		driverLibpq:        plain + "&keepalives_idle=1&keepalives_interval=1&keepalives_count=4&tcp_user_timeout=5000",
-		driverJDBC:         "jdbc:postgresql://h:1/shop%3Aeu?targetServerType=secondary&connectTimeout=2&tcpKeepAlive=true&user=shop%3Aeu&password=a%26b%2B",
+		driverJDBC:         "jdbc:postgresql://h:1/shop%3Aeu?targetServerType=preferSecondary&connectTimeout=2&tcpKeepAlive=true&user=shop%3Aeu&password=a%26b%2B",
 	} {
-		got, err := Servers{Hosts: []string{"h"}, Ports: []int{1}, Session: "standby", driver: driver}.url(first)
+		got, err := Servers{Hosts: []string{"h"}, Ports: []int{1}, Session: preferStandby, driver: driver}.url(first)
 		require.NoError(t, err)
 		require.Equal(t, want, got)
 	}
@@ -172,4 +172,63 @@ func TestIsSuperuser(t *testing.T) {
 		require.Equal(t, want, psql.isSuperuser(&cfg, strings.Fields(line)), line)
 	}
 	require.False(t, Psql{Env: []string{"PGUSER=app"}}.isSuperuser(&cfg, nil))
+}
+
+// quiet is a UI that discards the notes.
+type quiet struct{ task.UI }
+
+func (quiet) Sayf(string, ...any) {}
+
+func TestReplicaStrings(t *testing.T) {
+	t.Parallel()
+	var records stored.Cluster
+	for _, name := range []string{"a", "b", "reports"} {
+		node := stored.Host{Name: name}
+		node.Value.SetAddress(name, 5432)
+		node.Value.Server = 160000
+		node.Value.Tags.NoLoadBalance = name != "b"
+		records.Members = append(records.Members, node)
+	}
+	records.Leader.Holder = "a"
+	servers, err := chooseServers(records, "", sessions["replica"])
+	require.NoError(t, err)
+	require.Equal(t, []string{"b", "a"}, servers.Hosts)
+	for _, c := range []struct {
+		format             Format
+		fallsBack, spreads bool
+	}{
+		{Format{}, true, false},
+		{Format{Driver: driverLibpq}, true, true},
+		{Format{Driver: driverLibpq, Balance: new(false)}, true, false},
+		{Format{Driver: driverJDBC}, true, true},
+		{Format{Driver: driverAsyncpg}, true, false},
+		{Format{Driver: driverSubscription}, false, false},
+	} {
+		text, err := c.format.Render(t.Context(), quiet{}, &config.Config{}, servers)
+		require.NoError(t, err)
+		require.Equal(t, c.fallsBack, strings.Contains(text, "prefer"), text)
+		require.Equal(t, c.spreads, strings.Contains(strings.ToLower(text), "balance"), text)
+	}
+	servers.version = 150018
+	text, err := (&Format{Driver: driverLibpq}).Render(t.Context(), quiet{}, &config.Config{}, servers)
+	require.NoError(t, err)
+	require.NotContains(t, text, libpqBalancing)
+}
+
+// TestOtherLogin verifies that names stay text, and that another user never gets the initial role's password.
+func TestOtherLogin(t *testing.T) {
+	t.Parallel()
+	cfg := &config.Config{Initdb: config.Initdb{Database: "shop", PasswordFile: filepath.Join(t.TempDir(), "password")}}
+	require.NoError(t, os.WriteFile(cfg.Initdb.PasswordFile, []byte("secret\n"), 0o600))
+	for format, want := range map[Format][]string{
+		{URL: true, Database: "a/b?c"}:        {"a/b?c", "shop", "secret"},
+		{URL: true, User: "jo@x"}:             {"shop", "jo@x", ""},
+		{Database: "it's\tx=1", User: `a\ b`}: {"it's\tx=1", `a\ b`, ""},
+	} {
+		text, err := format.Render(t.Context(), quiet{}, cfg, Servers{Hosts: []string{"h"}, Ports: []int{1}, Session: "any"})
+		require.NoError(t, err)
+		parsed, err := pgconn.ParseConfig(text)
+		require.NoError(t, err)
+		require.Equal(t, want, []string{parsed.Database, parsed.User, parsed.Password}, text)
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
@@ -56,7 +57,9 @@ var drivers = map[string]struct {
 type Format struct {
 	Driver          string // "" for the settings that both libpq and pgx accept
 	URL             bool
-	Pooled, Proxied bool // connect through PgBouncer or pghad proxy on the application's host
+	Pooled, Proxied bool   // connect through PgBouncer or pghad proxy on the application's host
+	Balance         *bool  // whether each connection picks a replica at random; nil for the default
+	Database, User  string // "" for those in initdb.*, which only a URL contains
 }
 
 // Resolve replaces an alias of the driver, selects the driver's default route, and checks that the
@@ -98,17 +101,54 @@ func (f *Format) Render(ctx context.Context, ui task.UI, cfg *config.Config, ser
 	}
 	servers.WarnOmitted(ui)
 	servers.driver = f.Driver
-	text = servers.dsn()
+	// A subscription needs the slot of one particular server.
+	if servers.Session == sessions["replica"] && f.Driver != driverSubscription {
+		servers.Session = preferStandby
+		// libpq before 16 rejects the parameter, and a client often has the version of its servers.
+		servers.balanced = f.Driver == driverJDBC || servers.version >= 160000
+		if f.Balance != nil {
+			servers.balanced = *f.Balance
+		}
+	}
 	if f.URL || drivers[f.Driver].onlyURL {
-		if text, err = servers.url(cfg.Initdb); err != nil {
+		login := f.login(cfg.Initdb)
+		servers.database = f.Database
+		if text, err = servers.url(login); err != nil {
 			return "", err
 		}
-		warnAboutCredentials(ctx, ui, cfg)
+		if f.User == "" || login.PasswordFile != "" {
+			warnAboutCredentials(ctx, ui, cfg)
+		}
+	} else {
+		text = servers.dsn() + f.loginKeywords()
+	}
+	if strings.Contains(text, libpqBalancing) {
+		ui.Sayf("note: this string needs libpq 16 or later; for an older client, add --balance=false")
 	}
 	if note != "" {
 		ui.Sayf("note: %s", note)
 	}
 	return text, nil
+}
+
+// login returns the role of a URL. The node knows only the password of the initial role.
+func (f *Format) login(first config.Initdb) config.Initdb {
+	if f.User != "" && f.User != first.Role() {
+		first.PasswordFile = ""
+	}
+	first.Owner = cmp.Or(f.User, first.Role())
+	return first
+}
+
+// loginKeywords returns the end of a string that is not a URL.
+func (f *Format) loginKeywords() (text string) {
+	if f.Database != "" {
+		text += " dbname=" + quoteConninfo(f.Database)
+	}
+	if f.User != "" {
+		text += " user=" + quoteConninfo(f.User)
+	}
+	return text
 }
 
 // warnAboutCredentials warns if the user and password in a URL are wrong or missing.
@@ -150,6 +190,13 @@ func (s Servers) throughProxy() Servers {
 	return s
 }
 
+const (
+	// preferStandby is the session type that falls back to the primary if no replica is left.
+	preferStandby = "prefer-standby"
+	// libpqBalancing makes each connection try the hosts in another order.
+	libpqBalancing = "load_balance_hosts=random"
+)
+
 // connectTimeout is the client's timeout per node, in seconds. It is needed because a host that is
 // down does not refuse connections. Two seconds is libpq's minimum.
 const connectTimeout = 2
@@ -174,12 +221,18 @@ func (s Servers) parameters(escape func(string) string) []string {
 		// Keepalives cover a client that waits for a result, and the user timeout covers one whose
 		// request is unacknowledged. pgx would send these parameters to the server.
 		list = append(list, "keepalives_idle=1", "keepalives_interval=1", "keepalives_count=4", "tcp_user_timeout=5000")
+		if s.balanced {
+			list = append(list, libpqBalancing)
+		}
 	case driverSubscription:
 		// A subscription ignores connect_timeout, so only the user timeout gets it past a dead host.
 		list = []string{list[0], "keepalives_idle=1", "keepalives_interval=1", "keepalives_count=3", "tcp_user_timeout=3000"}
 	case driverJDBC:
-		target := map[string]string{"read-write": "primary", "standby": "secondary", "any": "any"}[s.Session]
+		target := map[string]string{"read-write": "primary", preferStandby: "preferSecondary", "any": "any"}[s.Session]
 		list = []string{"targetServerType=" + target, "connectTimeout=" + timeout, "tcpKeepAlive=true"}
+		if s.balanced {
+			list = append(list, "loadBalanceHosts=true")
+		}
 	}
 	if s.proxied { // The proxy finds the primary, and holds clients during a failover.
 		list = nil
@@ -202,7 +255,7 @@ func (s Servers) dsn() string {
 
 // quoteConninfo quotes a connection string value if necessary.
 func quoteConninfo(value string) string {
-	if !strings.ContainsAny(value, ` '\\`) {
+	if !strings.ContainsAny(value, `'\`) && !strings.ContainsFunc(value, unicode.IsSpace) {
 		return value
 	}
 	return pgquote.Conninfo(value)
@@ -248,7 +301,7 @@ func (s Servers) url(first config.Initdb) (string, error) {
 	case role != "":
 		user = escapeURL(role) + "@"
 	}
-	return scheme + user + strings.Join(hosts, ",") + "/" + escapeURL(first.Database) + "?" + strings.Join(parameters, "&"), nil
+	return scheme + user + strings.Join(hosts, ",") + "/" + escapeURL(cmp.Or(s.database, first.Database)) + "?" + strings.Join(parameters, "&"), nil
 }
 
 // escapeURL escapes text for any part of a URL. libpq does not decode a plus sign as a space.

@@ -30,11 +30,14 @@ type Servers struct {
 	SSLMode     string `json:"sslmode,omitempty"`
 	SSLRootCert string `json:"sslrootcert,omitempty"`
 
-	own     string   // host:port of the local node, or ""
-	omitted []string // the nodes whose address is unknown
-	driver  string   // the value of --driver
-	pooled  bool     // the server is a PgBouncer
-	proxied bool     // the server is pghad proxy
+	own      string   // host:port of the local node, or ""
+	omitted  []string // the nodes whose address is unknown
+	driver   string   // the value of --driver
+	database string   // the value of --database
+	version  int      // the newest version of PostgreSQL, or 0 if it is unknown
+	balanced bool     // the driver should choose a host at random, if it can
+	pooled   bool     // the server is a PgBouncer
+	proxied  bool     // the server is pghad proxy
 }
 
 // Target selects the servers to connect to.
@@ -104,7 +107,13 @@ func chooseServers(records stored.Cluster, node, session string) (Servers, error
 	for _, member := range records.Members {
 		host, port, err := member.Value.Address()
 		names = append(names, member.Name)
+		found.version = max(found.version, member.Value.Server)
 		if node != "" && member.Name != node || member.Value.Witness {
+			continue
+		}
+		// The primary stays in the list, because the client may have to fall back to it.
+		takesNoReads := member.Value.Tags.NoLoadBalance && member.Name != records.Leader.Holder
+		if node == "" && session == sessions["replica"] && takesNoReads {
 			continue
 		}
 		if err != nil {
