@@ -40,8 +40,9 @@ func (a *app) wait() *cobra.Command {
   nodes    in addition, every node and store member is running, and every replica streams
   healthy  in addition, it survives the loss of any one host
 
-It keeps trying while the store is unavailable. With -o json, it prints the same document
-as list. If the timeout expires, it reports what is missing, and the exit code is 3.`,
+This host must be able to reach PostgreSQL on the nodes. The command keeps trying while the
+store is unavailable. With -o json, it prints the same document as list. If the timeout
+expires, it reports what is missing, and the exit code is 3.`,
 		Example: "  pghad wait\n  pghad wait --for leader --timeout 30s",
 		Args:    cobra.NoArgs,
 		RunE: a.command(func(cmd *cobra.Command) error {
@@ -75,6 +76,10 @@ func (a *app) runWait(ctx context.Context, flags clientFlags, state string) erro
 		if err == nil {
 			reading = clusterview.InspectAndProbe(ctx, c.cfg, c.store, records)
 			err = checkState(reading.Health(), state)
+		}
+		// After all hosts have crashed, the records show a healthy cluster until their sessions expire.
+		if err == nil && reading.Probes.Inconclusive() {
+			err = errors.New("no PostgreSQL server responds to this host")
 		}
 		switch {
 		case ctx.Err() != nil: // The checks were cut short, so their result means nothing.

@@ -107,8 +107,8 @@ func (a *Agents) Reload(ctx context.Context, names []string) (*Result, error) {
 		}
 		a.Sayf("%s has reloaded its configuration", node.Name)
 	}
-	// Only the nodes know what their files change, so no record can confirm the reload.
-	_ = timectx.Pause(ctx, a.PublishDelay()) // The reload is done in any case.
+	// Only the nodes know what their files change, so they get the time to observe their servers.
+	_ = timectx.Pause(ctx, a.Timing.Observe) // The reload is done in any case.
 	a.AwaitPublished(ctx, a.records, func(stored.Host) string { return "" })
 	return a.result(""), nil
 }

@@ -1,6 +1,7 @@
 package task
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -12,29 +13,34 @@ import (
 // publishes its state a moment after it has changed, so the records can still show the old state or
 // a step of the command.
 //
-// It returns when the outdated function returns "" for every running node, and no node shows a note
-// that it did not have in the records from before the command. Whatever remains after the nodes have
+// The records agree with the command if the outdated function returns "" for every running node, and
+// no node shows a note that it did not have before the command. They must agree for as long as a node
+// may hold back a write, because that write can still show a step. Whatever remains after the nodes have
 // had time to publish is current, and is reported as a note.
 func (s *Session) AwaitPublished(ctx context.Context, before stored.Cluster, outdated func(stored.Host) string) {
-	limited, cancel := context.WithTimeout(ctx, s.PublishDelay()+s.Timing.Request)
+	holdBack := s.Timing.Observe * 5 / 4
+	limited, cancel := context.WithTimeout(ctx, 3*holdBack+s.Timing.Request)
 	defer cancel()
 	remains := "the records could not be read"
+	var agreeSince time.Time
 	for {
 		if now, err := s.Records(limited); err == nil {
 			remains = firstOutdated(before, now, outdated)
 		}
-		if remains == "" {
+		agreeSince = cmp.Or(agreeSince, time.Now())
+		if remains != "" {
+			agreeSince = time.Time{}
+		} else if time.Since(agreeSince) >= holdBack {
 			return
 		}
-		if timectx.Pause(limited, s.Timing.Observe/10) != nil {
-			s.Sayf("note: %s; see pghad list", remains)
-			return
+		if timectx.Pause(limited, s.Timing.Observe/8) != nil {
+			break
 		}
 	}
+	if remains != "" {
+		s.Sayf("note: %s; see pghad list", remains)
+	}
 }
-
-// PublishDelay is the time that a node needs to observe a change, and to write its record.
-func (s *Session) PublishDelay() time.Duration { return 2 * s.Timing.Observe }
 
 func firstOutdated(before, now stored.Cluster, outdated func(stored.Host) string) string {
 	for _, node := range now.Members {

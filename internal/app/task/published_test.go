@@ -36,6 +36,7 @@ func TestAwaitPublished(t *testing.T) {
 		"current":            {records: []*stored.Member{{}}},
 		"a note from before": {records: []*stored.Member{&lasting}},
 		"delayed":            {records: []*stored.Member{&stopped, &draining, nil, {}}},
+		"a late step":        {records: []*stored.Member{{}, &draining, {}}},
 		"never published":    {records: []*stored.Member{&stopped}, notes: 1},
 		"unreadable":         {records: []*stored.Member{nil}, notes: 1},
 	} {
