@@ -52,7 +52,7 @@ not specific to this host, such as the archive and backup commands.
 
 For a new node, or to change a node's address, also specify the address. With embedded
 etcd, each node that has an IP address runs a member, up to seven. The command refuses
-a new member or address if too many members are down.
+a new member or address if too many members are down; see also pghad readdress.
 
 A node keeps its zone, and a witness remains a witness, unless you specify --zone or
 --witness. A new witness requires two database servers.
@@ -84,6 +84,37 @@ is lost, see pghad rotate ca.`,
 			return nil, err
 		}
 		return installer.Bundle(ctx, setup.Node{Name: name, Address: address}, placement, ifAbsent)
+	})
+}
+
+func (a *app) readdress() *cobra.Command {
+	var (
+		flags  bundleFlags
+		reused bool
+	)
+	cmd := &cobra.Command{
+		Use:   "readdress NODE=ADDRESS...",
+		Short: "Give several nodes new addresses at once, even while the store is down",
+		Long: `readdress is for intact hosts that have booted in another network. It writes a bundle for
+each node. Install them in any order, or pass --ssh. The cluster resumes as
+soon as a majority has joined. Every node keeps its data, and none is declared lost.
+
+The command refuses while an old address still answers, because the new hosts would then
+be a second cluster. It cannot see hosts that it cannot reach, so if the new hosts are
+copies, make sure that the originals stay off.
+
+Run the command on the host that has the CA key, and name every node that has moved.`,
+		Example: "  sudo pghad readdress --ssh db1=10.8.0.11 db2=10.8.0.12 db3=10.8.0.13",
+		Args:    cobra.MinimumNArgs(1),
+	}
+	flags.add(cmd)
+	cmd.Flags().BoolVar(&reused, "reused", false, "accept that hosts without PostgreSQL and pghad answer at the old addresses")
+	return a.changes(cmd, func(ctx context.Context, args []string) (*setup.Bundled, error) {
+		installer, err := flags.installer(a)
+		if err != nil {
+			return nil, err
+		}
+		return installer.Readdress(ctx, strings.Split(strings.Join(args, ","), ","), reused) // init takes commas too
 	})
 }
 

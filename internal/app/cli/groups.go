@@ -14,7 +14,7 @@ var groups = []struct {
 	{"begin", "Create or end a cluster:", []string{"init", "join", "bundle", "reset", "leave"}},
 	{"look", "Inspect a cluster:", []string{"list", "topology", "why", "wait", "history", "report"}},
 	{"connect", "Connect to a cluster:", []string{"dsn", "proxy", "pgbouncer", "psql"}},
-	{"work", "Operate a cluster:", []string{"edit-config", "maintenance", "pause", "reinit", "reload", "restart", "resume", "rotate", "switchover", "upgrade"}},
+	{"work", "Operate a cluster:", []string{"edit-config", "maintenance", "pause", "readdress", "reinit", "reload", "restart", "resume", "rotate", "switchover", "upgrade"}},
 	{"repair", "Repair or recover a cluster:", []string{"demote-cluster", "failover", "forget", "open", "promote-cluster", "rebuild-records", "remove", "restore", "store"}},
 	{"node", "Run a node:", []string{"check", "install-module", "migrate", "run", "show-config"}},
 }

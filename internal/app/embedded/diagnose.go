@@ -149,7 +149,8 @@ func advise(cfg *config.Config, states map[string]peerState) string {
 	case stalled > 0:
 		return "check that large packets pass between the hosts (MTU), and that those hosts are not frozen or overloaded"
 	case lost+unreachable > tolerated:
-		return `check the hosts and the network; for hosts that will not return, see "Lost majority" in /usr/share/doc/pghad/docs/runbooks.md`
+		return `check the hosts, the network, and that dcs.endpoints is current; if the hosts have new addresses, run pghad readdress; ` +
+			`for hosts that will not return, see "Lost majority" in /usr/share/doc/pghad/docs/runbooks.md`
 	}
 	return RecoveryHint
 }

@@ -51,17 +51,23 @@ type repairRequest struct {
 	Repair stored.Repair `json:"repair"`
 }
 
-// requestRepair writes repairMark, with the owner of its directory so that the member can read it.
+// requestRepair writes repairMark.
 func requestRepair(cfg *config.Config, lost []string) error {
+	request := repairRequest{ID: rand.Text(), Repair: stored.Repair{
+		Format: stored.Format, Node: cfg.Node, PeerURL: cfg.DCS.Embedded.Members[cfg.Node], At: time.Now().UTC(), Lost: lost,
+	}}
+	return writeForMember(cfg, repairMark, stored.Encode(request))
+}
+
+// writeForMember writes a file in the member's directory, with the owner of that directory so that the
+// member can read it.
+func writeForMember(cfg *config.Config, name string, data []byte) error {
 	dir := cfg.DCS.Embedded.DataDir
 	info, err := os.Stat(dir)
 	if err != nil {
 		return err
 	}
-	request := repairRequest{ID: rand.Text(), Repair: stored.Repair{
-		Format: stored.Format, Node: cfg.Node, PeerURL: cfg.DCS.Embedded.Members[cfg.Node], At: time.Now().UTC(), Lost: lost,
-	}}
-	return durable.WriteFile(filepath.Join(dir, repairMark), stored.Encode(request), func(file *os.File) error {
+	return durable.WriteFile(filepath.Join(dir, name), data, func(file *os.File) error {
 		if owner, ok := info.Sys().(*syscall.Stat_t); ok && os.Geteuid() == 0 {
 			return file.Chown(int(owner.Uid), int(owner.Gid))
 		}

@@ -202,3 +202,35 @@ func TestCopyOfTheDataDoesNotRun(t *testing.T) {
 	require.Equal(t, ids, awaitVoters(t, all[0], 3))
 	awaitKnown(t, all[0], all[0].DCS.Embedded.Members)
 }
+
+// TestAllMembersMove verifies that members that have all moved find each other, and keep their IDs and data.
+func TestAllMembersMove(t *testing.T) {
+	t.Parallel()
+	ports, err := testbed.FreePorts(12)
+	require.NoError(t, err)
+	names := []string{"a", "b", "c"}
+	old, moved := nodeConfigs(t, "http", ports, names), nodeConfigs(t, "http", ports[6:], names)
+	stops := []func(){run(t, old[0]), run(t, old[1]), run(t, old[2])}
+	openStore(t, old[0]).put("one")
+	ids := awaitVoters(t, old[0], 3)
+	moves := map[string]embedded.Move{}
+	for i, name := range names {
+		stops[i]()
+		moves[name] = embedded.Move{From: old[0].DCS.Embedded.Members[name], To: moved[0].DCS.Embedded.Members[name]}
+	}
+	for i, cfg := range moved {
+		cfg.DCS.Embedded.DataDir = old[i].DCS.Embedded.DataDir
+		require.NoError(t, embedded.SaveMoves(cfg, moves))
+	}
+	run(t, moved[0])
+	run(t, moved[1])
+	openStore(t, moved[0]).has("one")
+	run(t, moved[2])
+	require.Eventually(t, func() bool {
+		pending, err := embedded.PendingMoves(moved[0])
+		return err == nil && pending == nil
+	}, eventTimeout, 10*time.Millisecond)
+	awaitMembers(t, moved[0], allServing)
+	require.Equal(t, ids, awaitVoters(t, moved[0], 3))
+	awaitKnown(t, moved[0], moved[0].DCS.Embedded.Members)
+}

@@ -119,6 +119,11 @@ func serve(ctx context.Context, cfg *config.Config, server *runningMember, logge
 	defer stop()
 	go promote(background, server.Server, logger)
 	go followMembership(background, cfg, server, logger)
+	go func() {
+		if err := followMoves(background, cfg, server.Server); err != nil {
+			logger.ErrorContext(ctx, "could not apply the addresses from pghad readdress to the embedded etcd", "error", err)
+		}
+	}()
 	go moveLeaderOffPrimary(background, cfg, server.Server, logger)
 	go removeSurplusMembers(background, cfg, server.Server, logger)
 	go reclaimSpace(background, cfg, server.Server, logger)

@@ -55,6 +55,8 @@ type Bundle struct {
 	Initial bool `json:"initial,omitempty"`
 	// SetsZone is true if the node's zone in Cluster replaces the one in its configuration file.
 	SetsZone bool `json:"sets_zone,omitempty"`
+	// FormerAddresses has the old address of each node that pghad readdress moves.
+	FormerAddresses map[string]string `json:"former_addresses,omitempty"`
 	// Sized is true if a new node gets memory and WAL settings for its host.
 	Sized bool `json:"sized,omitempty"`
 	// Needs lists the requirements for the host of a new node.

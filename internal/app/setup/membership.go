@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/embedded"
 )
 
 // maxMembers is the largest size that etcd recommends. Further nodes use the store as clients.
@@ -74,8 +75,8 @@ func (c *Cluster) known(name string) (Node, error) {
 }
 
 // moves reports whether move must be called for a node that has installed the bundle. That is the
-// case if the node has a new address or is to run a member of the embedded etcd, and also if its
-// member has no data and an outdated list of the other members.
+// case if the node has a new address or is to run a member of the embedded etcd, if pghad readdress
+// moves other members, and also if its member has no data and an outdated list of the other members.
 func (b Bundle) moves(place Place) (bool, error) {
 	cfg, err := config.Load(config.Options{File: place.File, Client: true})
 	if err != nil {
@@ -90,6 +91,10 @@ func (b Bundle) moves(place Place) (bool, error) {
 		return false, err
 	}
 	if cfg.Postgres.ConnectAddress != wanted.Node.Address {
+		return true, nil
+	}
+	knowsEndpoints := slices.Equal(slices.Sorted(slices.Values(cfg.DCS.Endpoints)), slices.Sorted(slices.Values(b.Cluster.Store.Endpoints)))
+	if len(b.memberMoves()) > 0 && !knowsEndpoints {
 		return true, nil
 	}
 	if wanted.Listen() == "" {
@@ -121,6 +126,12 @@ func (b Bundle) move(place Place) error {
 	if err != nil {
 		return err
 	}
+	// This comes first, because a retry skips this function once the file has the new addresses.
+	if moves := b.memberMoves(); len(moves) > 0 && cfg.DCS.Type == config.StoreEmbedded {
+		if err := embedded.SaveMoves(cfg, moves); err != nil {
+			return err
+		}
+	}
 	if err := place.editConfig(func(text string) string { return wanted.readdress(text, cfg) }); err != nil {
 		return fmt.Errorf("could not update the addresses in %s; set postgres.connect_address, dcs.endpoints and dcs.embedded manually: %w", place.File, err)
 	}
@@ -146,13 +157,15 @@ func (p templateData) readdress(text string, old *config.Config) string {
 		lines = setKey(lines, "", "'*'", "postgres", "listen")
 		lines = setKey(lines, "", "0.0.0.0:8008", "api", "listen")
 	}
+	if p.Cluster.Store.Type == config.StoreEmbedded {
+		lines = setKey(lines, "", quoteList(p.Cluster.Store.Endpoints), "dcs", "endpoints")
+	}
 	if p.Listen() != "" {
 		var members []string
 		for _, member := range p.Members() {
 			members = append(members, quote(member.Name)+": "+quote(member.Address))
 		}
 		lines = setKey(lines, "", config.StoreEmbedded, "dcs", "type")
-		lines = setKey(lines, "", quoteList(p.Cluster.Store.Endpoints), "dcs", "endpoints")
 		lines = setKey(lines, "", quote(p.Listen()), "dcs", "embedded", "listen")
 		lines = setKey(lines, "", "{"+strings.Join(members, ", ")+"}", "dcs", "embedded", "members")
 	}
