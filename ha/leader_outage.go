@@ -22,7 +22,7 @@ func (l *leader) noteCommits(ctx context.Context, records Records, view lead.Vie
 	term := l.activeTerm
 	proven, obstacle := term.state.Commits(view)
 	if obstacle != "" {
-		l.outages.Blocked(obstacle)
+		l.outages.Blocked(obstacle, l.cfg.Wall(), l.cfg.Timing)
 	}
 	if !proven {
 		return

@@ -113,24 +113,24 @@ func (f *environment) supervise(ctx context.Context) {
 	}
 }
 
-// recloneStateless acts as the operator until ctx is done. A node that has lost its state preserves
-// data that the primary lacks, because it cannot know whether that data was committed. Any other
-// node that waits for an operator makes the run fail.
-func (f *environment) recloneStateless(ctx context.Context) {
+// reclonePreserved acts as the operator until ctx is done. A node preserves data that the primary lacks
+// if it has lost its state, or if an election has reported a possible loss. Any other node that waits for
+// an operator makes the run fail, and so does an acknowledged row that the re-clone discards.
+func (f *environment) reclonePreserved(ctx context.Context) {
 	for ; ctx.Err() == nil; pause(ctx, time.Second) {
 		f.mu.Lock()
 		stateless := slices.Clone(f.stateless)
 		f.mu.Unlock()
-		if len(stateless) == 0 {
-			continue
-		}
 		records, _ := f.records(ctx) // the store may be unavailable
-		for _, name := range stateless {
-			if info, _ := records.Member(name); info.Preserved == "" {
+		for _, node := range records.Members {
+			missedVote := slices.ContainsFunc(records.History.Value, func(t stored.Term) bool {
+				return t.Loss != nil && slices.ContainsFunc(t.Loss.Missing, func(m quorum.Member) bool { return m.Node == node.Name })
+			})
+			if node.Value.Preserved == "" || !missedVote && !slices.Contains(stateless, node.Name) {
 				continue
 			}
-			f.logf("%s has lost its state and preserves its data; running pghad reinit", name)
-			if _, err := f.cluster.Command(ctx, "reinit", name, "--yes", "--timeout", recoveryLimit.String()); err != nil && ctx.Err() == nil {
+			f.logf("%s preserves its data (%s); running pghad reinit", node.Name, node.Value.Preserved)
+			if _, err := f.cluster.Command(ctx, "reinit", node.Name, "--yes", "--timeout", recoveryLimit.String()); err != nil && ctx.Err() == nil {
 				f.logf("%v", err)
 			}
 		}

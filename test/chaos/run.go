@@ -290,7 +290,7 @@ func (r *runner) play(ctx context.Context) error {
 	}
 	r.start = now()
 	r.logf("%s; %d faults in %s", r.clients.Ledger.Counts(), len(r.plan.Incidents), r.plan.Length)
-	observing.Go(func() { r.env.recloneStateless(watching) })
+	observing.Go(func() { r.env.reclonePreserved(watching) })
 	managed, leave := context.WithCancel(ctx)
 	var manager sync.WaitGroup
 	manager.Go(func() { r.env.supervise(managed) })

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -30,6 +31,7 @@ type Tracker struct {
 	lastWrite   time.Time
 	wasPrimary  bool   // this node made that write
 	interrupted bool   // this node's server has been unable to commit since that write
+	suspected   bool   // the leader has met one obstacle since that write, which did not count
 	why         string // see stored.Outage
 
 	received pg.LSN       // by the standby, as of the last observation
@@ -114,13 +116,20 @@ func (t *Tracker) Committed(wall time.Time) (ended stored.Outage, ends bool) {
 	t.lastWrite = wall
 	t.wasPrimary = true
 	t.interrupted = false
+	t.suspected = false
 	t.why = ""
 	return ended, ends
 }
 
 // Blocked records that this node, as the leader, has seen that clients cannot commit. The first reason
 // is kept, because the later ones are its consequences.
-func (t *Tracker) Blocked(why string) {
+func (t *Tracker) Blocked(why string, wall time.Time, timeouts timing.Timing) {
+	// An agent that was paused finds its request timed out, although the server may have kept serving.
+	wasPaused := wall.Sub(t.lastWrite) > timeouts.Request+2*timeouts.Observe
+	if wasPaused && !t.interrupted && !t.suspected {
+		t.suspected = true
+		return
+	}
 	t.interrupted = true
 	if t.wasPrimary {
 		t.why = cmp.Or(t.why, why)

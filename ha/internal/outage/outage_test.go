@@ -9,6 +9,7 @@ import (
 	"github.com/pghad/pghad/ha/internal/outage"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/timing"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -49,6 +50,10 @@ func (n *node) pass(seconds int, wal pg.LSN) {
 		}
 		n.Observe(view)
 	}
+}
+
+func (n *node) block(why string) {
+	n.Blocked(why, second(n.now), timing.Timing{Request: 4 * time.Second, Observe: time.Second})
 }
 
 func TestLastWriteOfAnotherNode(t *testing.T) {
@@ -104,8 +109,8 @@ func TestOwnOutage(t *testing.T) {
 	_, ends := n.Committed(second(30))
 	require.False(t, ends, "an agent that finds its primary serving has ended no outage")
 
-	n.Blocked("the cause")
-	n.Blocked("a consequence")
+	n.block("the cause")
+	n.block("a consequence")
 	require.Equal(t, stored.Outage{From: second(30), Why: "the cause"}, n.Own())
 	n.Stops("no lease")
 	n.publish(31)
@@ -130,16 +135,32 @@ func TestPrimaryWithoutAgent(t *testing.T) {
 		n.now = 29
 		n.server = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, GateOpen: true, WaitingCommit: waiting}
 		n.pass(1, 0)
-		n.Blocked("stalled")
+		n.block("stalled")
+		n.block("stalled")
 		n.pass(5, 0)
 		require.Equal(t, second(want), n.Lasting().From, "waiting commit %d", waiting)
 	}
 }
 
+func TestPausedAgent(t *testing.T) {
+	t.Parallel()
+	var n node
+	n.Committed(second(0))
+	n.now = 60
+	n.block("timeout")
+	_, ends := n.Committed(second(60))
+	require.False(t, ends)
+
+	n.now = 64
+	n.block("timeout")
+	_, ends = n.Committed(second(65))
+	require.True(t, ends, "the agent has waited for its server")
+}
+
 func TestNewClusterHasNoOutage(t *testing.T) {
 	t.Parallel()
 	var tracker outage.Tracker
-	tracker.Blocked("starting")
+	tracker.Blocked("starting", second(0), timing.Timing{})
 	_, ends := tracker.Committed(second(1))
 	require.False(t, ends)
 }
