@@ -177,7 +177,11 @@ func (r *result) compareOutages(run *runner, end time.Duration) {
 		text := fmt.Sprintf("the write outage at %.1f s lasted %.1f s, and pghad reported %.1f s",
 			(c.From - run.start).Seconds(), c.Seen.Seconds(), c.Reported.Seconds())
 		run.logf("%s", text)
-		if !c.Agrees() {
+		// No node can see that only its clients are cut off.
+		clientsWereCut := slices.ContainsFunc(run.injections, func(in *injection) bool {
+			return in.Verb == "clients-cut" && in.begun < c.From+c.Seen && in.ended > c.From
+		})
+		if !c.Agrees() && !clientsWereCut {
 			r.add(verdictSlow, "%s", text)
 		}
 	}
