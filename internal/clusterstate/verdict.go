@@ -94,18 +94,19 @@ func (r Reading) withoutStore() Verdict {
 		Code: Unreported, Since: Time(r.Stale), Text: "Write status unknown: this node cannot reach the store.",
 		Details: []string{fmt.Sprintf("This node last read the store at %s.", Time(r.Stale))},
 	}
-	if r.ServingPrimary != "" && r.WritesRefused != "" {
+	switch {
+	case r.ServingPrimary != "" && r.WritesRefused != "":
 		refusing := refusingVerdict(r.ServingPrimary, r.WritesRefused)
 		v.Code = refusing.Code
 		v.Since = ""
 		v.Text = refusing.Text
 		v.Details = append(refusing.Details, v.Details...)
-	} else if r.Outage.Lasts() {
+	case r.Outage.Lasts():
 		v.Code = Closed
 		v.Since = Time(r.Outage.From)
 		v.Text = fmt.Sprintf("Not accepting writes: they stopped at %s on %s, the last known primary, which cannot reach the store.", v.Since, r.Quorum.Value.Primary.Node)
 		v.Details = slices.Concat(reasonOf(r.Outage), v.Details, []string{"Only a node that can reach the store can have taken over."})
-	} else if r.ServingPrimary != "" {
+	case r.ServingPrimary != "":
 		v.Code = Accepting
 		v.Text = fmt.Sprintf("Accepting writes. Primary: %s, which is running without the store.", r.ServingPrimary)
 	}

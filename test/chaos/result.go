@@ -182,13 +182,13 @@ func (r *result) compareOutages(run *runner, end time.Duration) {
 			return in.Verb == "clients-cut" && in.begun < c.From+c.Seen && in.ended > c.From
 		})
 		if !c.Agrees() && !clientsWereCut {
-			r.add(verdictSlow, "%s", text)
+			r.addf(verdictSlow, "%s", text)
 		}
 	}
 }
 
-// add records a problem. The first one determines the verdict.
-func (r *result) add(verdict, format string, args ...any) {
+// addf records a problem. The first one determines the verdict.
+func (r *result) addf(verdict, format string, args ...any) {
 	if r.Verdict == verdictOK {
 		r.Verdict = verdict
 	}
@@ -309,63 +309,63 @@ func (r *result) measure(seen []outage) {
 // evaluate lists the findings in order of severity. The first one determines the verdict.
 func (r *result) evaluate(run *runner, report workload.Report, seen []outage, panics []string) {
 	for _, w := range r.TwoWriterWindows {
-		r.add(string(workload.VerdictTwoWriters), "%s acknowledged %d writes on timeline %d while another node was the primary, from %.2f s to %.2f s: %s",
+		r.addf(string(workload.VerdictTwoWriters), "%s acknowledged %d writes on timeline %d while another node was the primary, from %.2f s to %.2f s: %s",
 			w.Node, w.Writes, w.Timeline, w.FromS, w.ToS, w.First)
 	}
 	if r.Lost > 0 && run.o.mode != quorum.ModeAsync {
-		r.add(string(workload.VerdictLost), "%d acknowledged rows are missing; the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
+		r.addf(string(workload.VerdictLost), "%d acknowledged rows are missing; the first is id %d on %s", r.Lost, report.Lost[0].ID, report.Lost[0].Node)
 	}
 	if run.walLoss != nil && run.o.mode != quorum.ModeAsync {
-		r.add(string(workload.VerdictLost), "%v", run.walLoss)
+		r.addf(string(workload.VerdictLost), "%v", run.walLoss)
 	}
 	if len(report.Resurrected) > 0 {
-		r.add(string(workload.VerdictError), "rows exist although their writes were classified as failed: %v", report.Resurrected)
+		r.addf(string(workload.VerdictError), "rows exist although their writes were classified as failed: %v", report.Resurrected)
 	}
 	if r.Registers.Verdict == registersIllegal && run.o.mode != quorum.ModeAsync {
-		r.add(verdictOrder, "the register history is not linearizable")
+		r.addf(verdictOrder, "the register history is not linearizable")
 	}
 	if run.recovered < 0 {
-		r.add(verdictStuck, "the cluster did not recover within %s of the last repair", recoveryTimeout)
+		r.addf(verdictStuck, "the cluster did not recover within %s of the last repair", recoveryTimeout)
 	}
 	if !r.Compared {
-		r.add(verdictStuck, "could not compare the rows with the ledger, so data loss cannot be ruled out")
+		r.addf(verdictStuck, "could not compare the rows with the ledger, so data loss cannot be ruled out")
 	}
 	for _, name := range slices.Concat(report.Behind, report.Absent) {
-		r.add(verdictStuck, "could not check the rows on %s: it is not streaming or has not caught up", name)
+		r.addf(verdictStuck, "could not check the rows on %s: it is not streaming or has not caught up", name)
 	}
 	for _, line := range panics {
-		r.add(verdictBroken, "an agent crashed: %s", line)
+		r.addf(verdictBroken, "an agent crashed: %s", line)
 	}
 	for _, in := range run.injections {
 		if in.isImpossible {
-			r.add(string(workload.VerdictError), "could not inject %s into the repaired cluster: %v", in, in.err)
+			r.addf(string(workload.VerdictError), "could not inject %s into the repaired cluster: %v", in, in.err)
 		}
 	}
 	if r.Registers.Verdict == registersUnknown {
-		r.add(verdictSlow, "the linearizability check timed out")
+		r.addf(verdictSlow, "the linearizability check timed out")
 	}
 	if run.recovered > recoveryLimit {
-		r.add(verdictSlow, "the cluster recovered %.1f s after the last repair; the limit is %s", r.RecoveredS, recoveryLimit)
+		r.addf(verdictSlow, "the cluster recovered %.1f s after the last repair; the limit is %s", r.RecoveredS, recoveryLimit)
 	}
 	for _, o := range seen {
 		from, to := (o.From - run.start).Seconds(), (o.To - run.start).Seconds()
 		switch {
 		case o.Length() < longOutage:
 		case o.cause == nil:
-			r.add(verdictSlow, "write outage from %.1f s to %.1f s is not explained by any fault", from, to)
+			r.addf(verdictSlow, "write outage from %.1f s to %.1f s is not explained by any fault", from, to)
 		case o.quiet > run.outageLimit():
-			r.add(verdictSlow, "write outage from %.1f s to %.1f s lasted %.1f s without an active fault; the limit is %s",
+			r.addf(verdictSlow, "write outage from %.1f s to %.1f s lasted %.1f s without an active fault; the limit is %s",
 				from, to, o.quiet.Seconds(), run.outageLimit())
 		}
 	}
 	for _, family := range slices.Sorted(maps.Keys(r.Injections)) {
 		if r.Injections[family] == 0 {
-			r.add(verdictIncomplete, "fault %s was not injected", family)
+			r.addf(verdictIncomplete, "fault %s was not injected", family)
 		}
 	}
 	for _, family := range run.o.faults {
 		if why, left := run.leftOut[family]; left {
-			r.add(verdictIncomplete, "fault %s was not injected: %s", family, why)
+			r.addf(verdictIncomplete, "fault %s was not injected: %s", family, why)
 		}
 	}
 }

@@ -62,7 +62,7 @@ func readAuthority(trusted, keys string) (authority, error) {
 	for block, rest := pem.Decode([]byte(keys)); block != nil && public != nil; block, rest = pem.Decode(rest) {
 		parsed, _ := x509.ParsePKCS8PrivateKey(block.Bytes) // An invalid key does not match.
 		if signer, ok := parsed.(crypto.Signer); ok && public.Equal(signer.Public()) {
-			return authority{Pair: certs.Pair{Cert: cert, Key: signer}}, nil
+			return authority{Cert: cert, Key: signer}, nil
 		}
 	}
 	return authority{}, errKeyMismatch

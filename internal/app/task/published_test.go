@@ -24,9 +24,7 @@ func (n *noteCounter) Sayf(string, ...any) { n.notes++ }
 func TestAwaitPublished(t *testing.T) {
 	t.Parallel()
 	cluster := func(m stored.Member) stored.Cluster {
-		node := stored.Host{Name: "a"}
-		node.Value = m
-		return stored.Cluster{Members: []stored.Host{node}}
+		return stored.Cluster{Members: []stored.Host{{Name: "a", Value: m}}}
 	}
 	stopped, draining, lasting := stored.Member{State: "stopped"}, stored.Member{Why: "draining"}, stored.Member{Why: "lasting"}
 	for name, c := range map[string]struct {

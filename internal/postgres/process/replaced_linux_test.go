@@ -18,9 +18,9 @@ func TestRunsReplacedCode(t *testing.T) {
 		require.NoError(t, os.WriteFile(path, []byte("code"), 0o600))
 		file, err := os.Open(path)
 		require.NoError(t, err)
-		defer file.Close()
 		code, err := syscall.Mmap(int(file.Fd()), 0, 4, syscall.PROT_READ|syscall.PROT_EXEC, syscall.MAP_PRIVATE)
 		require.NoError(t, err)
+		require.NoError(t, file.Close())
 		t.Cleanup(func() { require.NoError(t, syscall.Munmap(code)) })
 		return path
 	}

@@ -349,17 +349,18 @@ func (c *cluster) createNodes() {
 // initCluster runs `pghad init` on the first host, and joins the others. It returns the command.
 func (c *cluster) initCluster(hosts []*node, options string) string {
 	c.t.Helper()
-	command := "init --cluster orders" + options
+	words := []string{"init --cluster orders" + options}
 	for _, n := range hosts {
-		flag := " --nodes "
+		flag := "--nodes"
 		if n.witness {
-			flag = " --witness "
+			flag = "--witness"
 		}
-		command += flag + n.name + "=" + n.address
+		words = append(words, flag, n.name+"="+n.address)
 		if c.layout == layoutZones {
-			command += " --zones " + n.name + "=" + c.zoneOf(n.name)
+			words = append(words, "--zones", n.name+"="+c.zoneOf(n.name))
 		}
 	}
+	command := strings.Join(words, " ")
 	first := hosts[0]
 	c.authority = first
 	c.pghad(first, command)
