@@ -168,6 +168,7 @@ func (n *Node) stopForDepartures(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx) // If this node exits too, it needs the same shutdown.
 	n.leader.revokeWaiver(ctx)
 	n.drainServer(ctx)
+	n.leader.outages.Stops(n.cfg.Name + " shut down PostgreSQL, because too many other nodes were being stopped")
 	if err := n.stopPrimary(ctx, n.cfg.Timing.TTL); err != nil {
 		return err
 	}

@@ -244,9 +244,7 @@ func (n *Node) publishView(v observation) publish.View {
 	if n.cfg.Warmth != nil && !n.leader.active() {
 		own.Warm = n.cfg.Warmth()
 	}
-	if !n.leader.active() { // The leader publishes it in `status`.
-		own.Outage = n.leader.outages.Own()
-	}
+	own.Outage = n.leader.outages.Own()
 	suspicion := n.promises.suspicion()
 	own.Missing = suspicion.Missing
 	own.Unreachable = suspicion.Unreachable

@@ -46,7 +46,8 @@ type Health struct {
 	// cannotCommit is true if the primary has been unable to commit for TTL/2. It is then no longer
 	// reported as the primary.
 	cannotCommit bool
-	outage       ha.Outage
+	// outage is set if the node cannot use the store, and knows that its server has stopped committing.
+	outage ha.Outage
 	// diverged is true if the node's data may differ from the cluster's. It is then not reported as a
 	// replica or as the standby leader.
 	diverged bool
@@ -105,7 +106,6 @@ func (n nodeHealth) Health() Health {
 		diverged:      status.Diverged,
 		hangs:         status.Hangs != "",
 		cannotCommit:  status.CannotCommit != "",
-		outage:        status.Outage,
 		unobserved:    status.Unobserved,
 		term:          status.Term,
 		witness:       status.Witness,
@@ -116,6 +116,9 @@ func (n nodeHealth) Health() Health {
 		miscollated:   status.CollationProblem != "",
 		maxLag:        settings.MaxLag,
 		tags:          tagsOf(settings.Tags, settings.NoFailover, settings.NoSync, settings.Priority),
+	}
+	if status.StoreErr != "" {
+		health.outage = status.Outage
 	}
 	if health.maxLag == 0 {
 		health.maxLag = ha.DefaultMaxLag

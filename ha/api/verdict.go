@@ -23,7 +23,7 @@ func (h *Handler) verdict(ctx context.Context, records *stored.Cluster, read tim
 		health = h.cfg.Health.Health()
 	}
 	reading := clusterstate.Reading{Cluster: *records, At: now, Outage: health.outage, MaxLag: cmp.Or(health.maxLag, ha.DefaultMaxLag)}
-	if now.Sub(read) >= cmp.Or(health.ttl, ha.DefaultTTL) {
+	if now.Sub(read) >= cmp.Or(health.ttl, ha.DefaultTTL) || health.outage.Lasts() {
 		reading.Stale = read
 	}
 	if health.evaluate(now, limits{}).primary {

@@ -238,6 +238,16 @@ func TestStandbyLeader(t *testing.T) {
 	}
 }
 
+func TestReelectionIsARestart(t *testing.T) {
+	t.Parallel()
+	c := newCounts(clock.NewMock(), nil)
+	records := &ha.Records{}
+	records.History.Value = stored.History{{ID: 1, Primary: "a", Cause: stored.CauseCreated}}
+	c.status = func() ha.NodeStatus { return ha.NodeStatus{Name: "a", Records: records} }
+	c.onElection(ha.ElectionInfo{ID: 2, Step: "taken", Report: &record.Report{}})
+	require.Equal(t, causeRestart, c.cause)
+}
+
 func TestPromotionOfAClusterIsNoFailover(t *testing.T) {
 	t.Parallel()
 	status := primary()
@@ -252,6 +262,7 @@ func TestPromotionOfAClusterIsNoFailover(t *testing.T) {
 		events := c.counts.events(ha.Events{})
 		events.Election(ha.ElectionInfo{ID: id, Step: "taken", Report: &record.Report{}})
 		events.Gate(ha.GateInfo{Term: id})
+		events.Outage(ha.Outage{})
 		*history = append(*history, stored.Term{ID: id, At: now.Format(time.RFC3339), Cause: stored.CauseFailover, Parent: 1, SwitchAt: 1})
 
 		families, err := registry.Gather()

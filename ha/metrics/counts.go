@@ -140,6 +140,7 @@ func (c *counts) onElection(info ha.ElectionInfo) {
 		}
 	case "taken":
 		c.won = info.ID
+		hasServed := c.cause == "" // since the last election that this node won
 		c.cause = string(stored.CauseFailover)
 		switch records := c.status().Records; {
 		case info.Report == nil: // a switchover has no votes
@@ -149,11 +150,17 @@ func (c *counts) onElection(info ha.ElectionInfo) {
 			c.cause = string(stored.CauseOperator)
 		case records != nil && awaitsFirstPrimary(records.History.Value):
 			c.cause = string(stored.CausePromoted)
+		case records != nil && hasServed && c.wasPrimary(records.History.Value):
+			c.cause = causeRestart // as in pghad history
 		}
 		if info.ID == c.election {
 			c.electionSeconds.Observe(c.clock.Since(c.began).Seconds())
 		}
 	}
+}
+
+func (c *counts) wasPrimary(history stored.History) bool {
+	return len(history) > 0 && history[len(history)-1].Primary == c.status().Name
 }
 
 func (c *counts) onGate(info ha.GateInfo) {

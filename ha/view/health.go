@@ -50,7 +50,7 @@ type Health struct {
 	// candidates, store_member_down, store_members, strict_off, config_differs, preserved, stray,
 	// logical_slot, logical_slots_lost, consumers_stalled, subscription, archive, at_risk,
 	// witness_full, zones, wraparound, replay_lag, unfit, cannot_start, store, store_read_only,
-	// synchronous_commit.
+	// synchronous_commit, replaced_binaries.
 	Warnings []pg.Warning `json:"warnings"`
 }
 

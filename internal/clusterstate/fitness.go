@@ -96,7 +96,7 @@ func (r Reading) checkLeaderFitness(h *Health, leader string, available map[stri
 		warnf(h, warn.Unfit, "leader %s may not survive a reload or restart: %s", leader, problem)
 	}
 	if problem := info.Fitness.LoadProblem; problem != "" {
-		warnf(h, warn.Unfit, "leader %s is faulty: %s; run pghad restart --pending", leader, problem)
+		warnf(h, warn.Unfit, "leader %s is faulty: %s; %s", leader, problem, r.restartHint())
 		h.Tolerated = 0
 		return
 	}
@@ -124,9 +124,16 @@ func (r Reading) checkBinaries(h *Health) {
 		}
 	}
 	if len(nodes) > 0 {
-		warnf(h, warn.ReplacedBinaries, "the program or libraries of PostgreSQL were replaced while it runs on %s; run pghad restart --pending",
-			strings.Join(nodes, ", "))
+		warnf(h, warn.ReplacedBinaries, "the program or libraries of PostgreSQL were replaced while it runs on %s; %s",
+			strings.Join(nodes, ", "), r.restartHint())
 	}
+}
+
+func (r Reading) restartHint() string {
+	if r.Maintenance.On() {
+		return "end maintenance mode, which lets pghad restart a faulty server at once, and run pghad restart --pending"
+	}
+	return "run pghad restart --pending"
 }
 
 // compareParameters warns about the replicas whose PostgreSQL configuration files differ from the

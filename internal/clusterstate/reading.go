@@ -15,7 +15,7 @@ type Reading struct {
 	At     time.Time // the current time on the reader's clock
 	MaxLag uint64    // the cluster's maximum_lag_on_failover
 	// Stale is the time at which the records were read. It is set only if the records are so old
-	// that another leader may have been elected in the meantime.
+	// that another leader may have been elected in the meantime, or if Outage has begun since then.
 	Stale time.Time
 	// Abandoned is true if the records are still in the store although no agent renews its session.
 	Abandoned bool

@@ -21,7 +21,8 @@ func Reading(status ha.NodeStatus, now time.Time) clusterstate.Reading {
 		Outage:  status.Outage,
 		MaxLag:  cmp.Or(status.Settings.MaxLag, ha.DefaultMaxLag),
 	}
-	if now.Sub(status.ReadAt) >= status.Timing.TTL {
+	knowsBetter := status.StoreErr != "" && status.Outage.Lasts()
+	if now.Sub(status.ReadAt) >= status.Timing.TTL || knowsBetter {
 		reading.Stale = status.ReadAt
 	}
 	if status.Admitted && status.WritableUntil.After(now) {

@@ -63,7 +63,7 @@ func (c Cluster) HistoryWithOutages() History {
 
 // LastingOutage returns the outage that the last leader reports as not ended, or the zero value.
 func (c Cluster) LastingOutage() Outage {
-	for _, h := range c.Members { // A node that has stepped down knows more than its last status.
+	for _, h := range c.Members { // A primary that does not serve writes no status.
 		if h.Value.Outage.Lasts() {
 			return h.Value.Outage
 		}

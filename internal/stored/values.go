@@ -215,7 +215,7 @@ type Member struct {
 	StaleRecords []string `json:"stale_records,omitempty"`
 	// CommitBlocked is true if a commit on the primary has waited for its standbys for half a TTL.
 	CommitBlocked bool `json:"commit_blocked,omitempty"`
-	// Outage is set by a former primary until it learns of a later write.
+	// Outage is set by a current or former primary that cannot commit, until it learns of a later write.
 	Outage Outage `json:"outage,omitzero"`
 	// ShortHistory, StandbyClusters and Witnesses are always true. Only 2d7d318b reads them, and
 	// without them it keeps the whole history, and refuses demotions and witnesses.

@@ -113,8 +113,10 @@ func (s *State) Commits(v View) (proven bool, obstacle string) {
 		return false, "the primary suspended PostgreSQL because neither the standbys nor the store respond"
 	case !s.failingSince.IsZero():
 		return false, s.failure
-	case server.Health == pg.HealthUnknown:
+	case s.ServesUnobserved(server, v.Now, v.Timing):
 		return s.written.Equal(v.Now), "" // by a self-check
+	case server.Health == pg.HealthUnknown:
+		return false, "PostgreSQL on the primary did not respond"
 	case !server.IsPrimary():
 		return false, fmt.Sprintf("PostgreSQL on the primary was %s", server.Process)
 	case !server.GateOpen:

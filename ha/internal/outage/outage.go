@@ -32,6 +32,7 @@ type Tracker struct {
 	wasPrimary  bool   // this node made that write
 	interrupted bool   // this node's server has been unable to commit since that write
 	suspected   bool   // the leader has met one obstacle since that write, which did not count
+	stopped     bool   // this node has given its reason to stop since that write
 	why         string // see stored.Outage
 
 	received pg.LSN       // by the standby, as of the last observation
@@ -117,6 +118,7 @@ func (t *Tracker) Committed(wall time.Time) (ended stored.Outage, ends bool) {
 	t.wasPrimary = true
 	t.interrupted = false
 	t.suspected = false
+	t.stopped = false
 	t.why = ""
 	return ended, ends
 }
@@ -136,9 +138,10 @@ func (t *Tracker) Blocked(why string, wall time.Time, timeouts timing.Timing) {
 	}
 }
 
-// Stops records why this node stops its primary or steps down.
+// Stops records why this node stops its primary or steps down. The first such reason replaces an obstacle.
 func (t *Tracker) Stops(why string) {
-	if t.wasPrimary {
+	if t.wasPrimary && !t.stopped {
+		t.stopped = true
 		t.why = why
 	}
 }

@@ -113,6 +113,7 @@ func TestOwnOutage(t *testing.T) {
 	n.block("a consequence")
 	require.Equal(t, stored.Outage{From: second(30), Why: "the cause"}, n.Own())
 	n.Stops("no lease")
+	n.Stops("a consequence")
 	n.publish(31)
 	n.records.Status.Value.Leader = "b"
 	n.pass(10, 0)

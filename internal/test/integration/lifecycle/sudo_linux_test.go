@@ -33,7 +33,7 @@ var sudoCommands = []string{
 	"restore --yes --latest", "restore --yes --undo", "restore --yes --finish", "upgrade --check", "upgrade --yes --to 18", "restore --yes --immediate",
 	"upgrade --yes", "upgrade --yes --undo", "open " + decoyDir + " -- psql -c SELECT",
 	"migrate --from-patroni /etc/patroni.yml", "migrate --undo", "leave --yes", "rotate passwords --bundles 1", "rotate certificates --bundles 2",
-	"rotate ca --bundles 3", "rotate all --ssh --bundles 4", "bundle db1", "join --timeout 5s db1.bundle",
+	"rotate ca --bundles 3", "rotate all --ssh --bundles 4", "readdress db1=10.0.0.41", "bundle db1", "join --timeout 5s db1.bundle",
 }
 
 // sudoSetupCommands lists the commands that remove the node and create it again.
