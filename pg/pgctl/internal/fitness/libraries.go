@@ -58,8 +58,9 @@ func (r *replacement) noteLibraries(text string) error {
 	return err
 }
 
-// lastModified returns the last change in the directories that hold the server's code.
-func (r *replacement) lastModified() (last time.Time) {
+// noteChanges looks for a change in the directories that hold the server's code.
+func (r *replacement) noteChanges(now time.Time) {
+	var last time.Time
 	dirs := []string{r.libraryDir}
 	for _, file := range procfs.CodeFiles(r.postmaster) {
 		dirs = append(dirs, filepath.Dir(file.Path))
@@ -69,7 +70,16 @@ func (r *replacement) lastModified() (last time.Time) {
 			last = info.ModTime()
 		}
 	}
-	return last
+	if !last.Equal(r.modified) {
+		r.modified = last
+		r.noticed = now
+	}
+}
+
+// allowsRestart reports whether the last change is complete, and newer than a server that started at the
+// given Unix time. A server that has started since then has had its one restart.
+func (r *replacement) allowsRestart(now time.Time, started float64) bool {
+	return now.Sub(r.noticed) >= settleTime && started < float64(r.modified.UnixMicro())/1e6
 }
 
 // checkLibraries sets found.LoadProblem and found.RestartHelps. It needs found.ConfigProblem.
@@ -78,10 +88,7 @@ func (f *Checker) checkLibraries(ctx context.Context, row fitnessRow, found *pg.
 	if err := f.findLibraries(ctx, row.parameters()); err != nil {
 		return err
 	}
-	if modified := r.lastModified(); !modified.Equal(r.modified) {
-		r.modified = modified
-		r.noticed = f.Clock.Now()
-	}
+	r.noteChanges(f.Clock.Now())
 	problems, err := r.loaded.get(f.Clock, fmt.Sprint(r.modified, r.libraries), func() (problems []string, err error) {
 		problems, r.restartHelps, err = f.loadLibraries(ctx, row.parameters())
 		return problems, err
@@ -90,10 +97,8 @@ func (f *Checker) checkLibraries(ctx context.Context, row fitnessRow, found *pg.
 		return err
 	}
 	found.LoadProblem = "its binaries were replaced, and new sessions fail: " + problems[0]
-	hasSettled := f.Clock.Since(r.noticed) >= settleTime && r.lastModified().Equal(r.modified)
-	// A server that has started since the last change has had its one restart.
-	startedEarlier := row.Started < float64(r.modified.UnixMicro())/1e6
-	found.RestartHelps = r.restartHelps && hasSettled && startedEarlier && found.ConfigProblem == ""
+	r.noteChanges(f.Clock.Now()) // The trials have taken a while.
+	found.RestartHelps = r.restartHelps && r.allowsRestart(f.Clock.Now(), row.Started) && found.ConfigProblem == ""
 	return nil
 }
 
