@@ -116,7 +116,7 @@ func TestStandbyTestsItsAccessToTheArchive(t *testing.T) {
 	_, err := pgctl.Inspect(b.cfg).CheckArchive(b.ctx())
 	require.ErrorIs(t, err, errors.ErrUnsupported)
 
-	// archive completes a segment, and tells the standby as a node would.
+	// archive completes a segment, and passes its position to the standby, as a node would.
 	archive := func() string {
 		tested, err := pgctl.Inspect(a.cfg).CheckArchive(a.ctx())
 		require.NoError(t, err)

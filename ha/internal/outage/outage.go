@@ -54,7 +54,8 @@ func (t *Tracker) Observe(v View) {
 		t.why = cmp.Or(v.Records.LastingOutage().Why, t.why)
 	}
 	// A server that does not respond may still serve clients. The leader decides that; see Blocked.
-	if s := v.Server; s.Ended() || s.IsStandby() || s.IsPrimary() && !s.GateOpen {
+	isClosedPrimary := v.Server.IsPrimary() && !v.Server.GateOpen
+	if v.Server.Ended() || v.Server.IsStandby() || isClosedPrimary {
 		t.interrupted = true
 	}
 }

@@ -24,8 +24,8 @@ import (
 // A clone of a host has its member's data, and with it the member's ID. Two processes with one ID take
 // each other's connections, and can vote twice in one election.
 //
-// The original is the process that the other members reach at the member's registered peer URL. Only
-// they can tell, because a clone behind NAT reaches itself at that URL. Any other process is a copy: it
+// The original is the process that the other members reach at the member's registered peer URL. A clone
+// behind NAT reaches itself at that URL, so its own probe proves nothing. Any other process is a copy: it
 // discards its data, and then waits like a host that is to replace the node; see join. This rule never
 // stops the process that the store depends on, whichever of the two agents owns the node's name.
 
@@ -132,7 +132,8 @@ func (c *copyCheck) findOriginal(ctx context.Context, enough int) (url string, a
 		if reached.Node == c.cfg.Node && reached.Token != c.token {
 			url = reached.URL
 		}
-		if enough--; enough == 0 || url != "" {
+		enough--
+		if enough == 0 || url != "" {
 			cancel()
 		}
 	}

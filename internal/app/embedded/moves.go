@@ -19,7 +19,7 @@ import (
 )
 
 // A member registers a new peer URL through Raft, so members that have all moved cannot find each other
-// to do that. pghad readdress therefore tells each of them where the others are now. A member uses that
+// to do that. pghad readdress therefore gives each member the new URLs of the others, which it uses
 // only to open its connections. Raft's data is not edited, and the new URLs are registered as usual.
 
 // movesFile holds the moves until the store has registered all of them.

@@ -35,7 +35,7 @@ const librariesQuery = `SELECT json_agg(name) FROM (
  UNION SELECT plugin::text FROM pg_replication_slots WHERE plugin IS NOT NULL
  UNION SELECT probin FROM pg_proc WHERE oid >= 16384 AND probin <> '') libraries (name)`
 
-// replacement is what the checks have learned about one server with replaced binaries.
+// replacement holds the results of the checks on one server with replaced binaries.
 type replacement struct {
 	postmaster int
 	libraryDir string
@@ -106,7 +106,8 @@ func (f *Checker) checkLibraries(ctx context.Context, row fitnessRow, found *pg.
 func (f *Checker) findLibraries(ctx context.Context, parameters map[string]string) error {
 	r := f.replaced
 	for name := range strings.SplitSeq(parameters["session_preload_libraries"], ",") {
-		if name = strings.Trim(name, ` "`); name != "" {
+		name = strings.Trim(name, ` "`)
+		if name != "" {
 			r.libraries[name] = true
 		}
 	}
