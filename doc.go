@@ -6,8 +6,9 @@
 //
 // To manage PostgreSQL servers:
 //
-//   - [github.com/pghad/pghad/agent] runs the complete daemon inside your own program, and inspects
-//     clusters. [github.com/pghad/pghad/ha/view] defines the results.
+//   - [github.com/pghad/pghad/agent] runs the complete daemon inside your own program.
+//   - [github.com/pghad/pghad/ha/admin] inspects, watches and operates clusters through their store.
+//     [github.com/pghad/pghad/ha/view] defines the results.
 //   - [github.com/pghad/pghad/ha] has five pieces that each work on their own (Locker,
 //     QuorumTracker, Elector, SwitchoverCoordinator and PostgresController). Instance connects them
 //     for a control loop of your own, whose roles are in ha/role, and Node is a complete loop.
@@ -44,7 +45,6 @@
 //
 // # Other packages
 //
-//   - [github.com/pghad/pghad/ha/admin] sends operator commands, such as a switchover request.
 //   - [github.com/pghad/pghad/ha/quorum] defines the replication modes and the recorded quorum.
 //   - [github.com/pghad/pghad/ha/syncrep] and [github.com/pghad/pghad/pg/pgremote] track the quorum of
 //     servers that another tool manages.

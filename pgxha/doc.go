@@ -21,4 +21,21 @@
 // changes, and the application must listen or lock again.
 //
 // See docs/pgxha.md in the repository for the guide.
+//
+// # Commit markers
+//
+// Each connection has a row in pghad.commit_markers, which each transaction of Write increments.
+// The increment normally shares the round trip of COMMIT. A transaction that switches roles, makes
+// itself read-only or deallocates the prepared statements causes one harmless error in the server's
+// log, and costs its connection an extra round trip for up to an hour. So does an outside change to
+// the connection's row.
+//
+// Write deletes rows that are older than a day. Deleting rows earlier can cause
+// [ErrOutcomeUnknown], but never a wrong result.
+//
+// # Unavailable agents
+//
+// While no agent reports a primary, clients wait only if no server is a primary, or for up to 10 s
+// if the agent has announced a stop and then become unreachable. A primary that cannot commit stays
+// in use for reads.
 package pgxha

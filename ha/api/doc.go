@@ -22,9 +22,23 @@
 // memory. NodeHealth adapts an *ha.Node or an *ha.Instance. A node is never reported as the primary
 // after its write lease has expired.
 //
+// # Watching the primary
+//
 // GET /watch is a long poll for the current primary and its state, for connection pools. Like the
-// health checks, it needs no password. Its connections have their own limit; see
-// ServerConfig.MaxWatchers.
+// health checks, it needs no password. docs/rest.md describes the response.
+//
+// With ?version=VERSION, the response waits until any field changes, for at most 30 s. Meanwhile
+// the node sends a newline every second, so a few seconds of silence mean that it is frozen or
+// unreachable.
+//
+// To shorten the drain before a planned stop, add &client=ID, with a random ID for each node. After
+// a report of "draining", finish your work within 1 s, and confirm the notice with the next poll.
+//
+// A client should poll all nodes and use the primary with the highest term. Within a term, prefer
+// the primary's own response: the other nodes take its state from the store, and never report
+// "draining". An unreachable agent does not imply a failed server, because PostgreSQL keeps running
+// while its agent restarts. However, if the agent last reported "draining", ignore an "open" from
+// the other nodes for several seconds.
 //
 // # State
 //
@@ -85,8 +99,28 @@
 // extends the same treatment to the endpoints that Patroni serves without a password, except for
 // GET /config.
 //
-// To shed excess load cheaply, the package limits connections and request rates (per address and in
-// total), sizes, durations and concurrent requests.
+// # Limits
+//
+// To shed excess load cheaply, the package limits connections, request rates, sizes, durations and
+// concurrent requests. By default, a node allows these rates per second, and bursts of twice as
+// much. An IPv6 /64 network counts as one address. Excess requests get status 429, and excess
+// connections are closed.
+//
+//   - Health checks: 1,000 per address, and 2,000 in total.
+//   - Heartbeats from the primary: 50 per address, and 500 in total.
+//   - Other requests, except /watch: 50 per address, and 500 in total.
+//   - New connections: 200 per address, and 500 in total.
+//
+// A node keeps at most 256 connections open, and 64 from one address. It closes idle ones to make
+// room. The TLS handshake and the request header each time out after 5 s, and an idle connection is
+// closed after 90 s.
+//
+// Connections that use /watch have separate limits; see ServerConfig.MaxWatchers. A node accepts
+// 4,096 of them, or half of its limit on open files if that is less, and half as many from one
+// address. Further clients get status 503. Polls are limited to 4,096 per second in total.
+//
+// The body of PATCH or PUT /config may have 256 KiB, and that of any other command 16 KiB. Both may
+// have 32 levels of nesting.
 //
 // # Requirements for callers
 //

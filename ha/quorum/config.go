@@ -107,7 +107,7 @@ func (c Config) D() []Member {
 // InD reports whether m, with this exact incarnation, is the primary or a member.
 func (c Config) InD(m Member) bool { return m == c.Primary || slices.Contains(c.Members, m) }
 
-// The decisions use the terms of docs/glossary.md for D and InD.
+// The decisions use the terms of docs/protocol.md for D and InD.
 
 func (c Config) recordedNodes() []Member  { return c.D() }
 func (c Config) isRecorded(m Member) bool { return c.InD(m) }

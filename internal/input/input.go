@@ -1,4 +1,17 @@
-// Package input reads files that people edit. docs/configuration.md lists the limits.
+// Package input reads files that people edit.
+//
+// These are the limits on all of pghad's input, apart from the requests that package ha/api limits:
+//
+//   - A configuration file or the input of edit-config may have 1 MiB, 32 levels of nesting, 10,000
+//     keys and list elements, 256 bytes per key, and 100,000 punctuation characters.
+//   - A kubeconfig file, a Patroni configuration and patroni.dynamic.json have the same limits.
+//     Each use of a YAML alias counts toward them.
+//   - pg_hba.conf and pg_ident.conf may have 1 MiB in a migration.
+//   - A password file may have one line of 64 KiB.
+//   - A join bundle may have 4 MiB and 2,000 settings, with 512 KiB for each certificate, key or
+//     password file.
+//   - A certificate or key for pghad init, and authority/cluster.json, may have 512 KiB.
+//   - A snapshot for pghad store restore may have 4 GiB.
 package input
 
 import (

@@ -80,6 +80,26 @@
 // restore_command is always empty. A voting standby must not receive WAL that its fence does not
 // cover, and PostgreSQL 13 cannot change the setting without a restart.
 //
+// # Adjusted parameters
+//
+// Besides the parameters that docs/configuration.md lists, these are adjusted:
+//
+//   - wal_sender_shutdown_timeout (PostgreSQL 19) is always -1, because a switchover requires the
+//     standbys to receive the shutdown checkpoint.
+//   - idle_replication_slot_timeout (PostgreSQL 18) is always 0 if WAL is archived, because it
+//     would invalidate the slot that retains unarchived WAL.
+//   - log_min_messages is changed from panic to fatal, because the log is needed to diagnose
+//     startup failures. If max_prepared_transactions is above 0, the module pghad_hold fixes it at
+//     warning or a more verbose level in subscription workers, which then apply a change only when
+//     they restart.
+//   - pre_auth_delay, post_auth_delay and db_user_namespace are always off.
+//   - dynamic_library_path gets $libdir if that is missing, because the WAL receiver loads a
+//     library from there.
+//   - recovery_init_sync_method defaults to syncfs on PostgreSQL 14 and Linux 5.8 or later, which
+//     speeds up crash recovery.
+//   - wal_init_zero and wal_recycle are briefly turned off after a change of the primary, unless
+//     the user has set them. That speeds up the first commits and pg_rewind.
+//
 // # Access
 //
 // The controller connects over the Unix socket with peer authentication, mapped from its operating
@@ -136,6 +156,22 @@
 // Rewind returns pg.ErrRewindImpossible, with the data still intact, if the subsequent recovery
 // would need WAL that neither the source has nor pg_rewind keeps, or if the source has a tablespace
 // that does not exist locally.
+//
+// A node is also re-cloned instead of rewound in these cases:
+//
+//   - The rewind was interrupted, or lacks WAL. It needs the node's WAL from the last checkpoint
+//     before the failover, and the primary's WAL since the failover, which the node's slot retains.
+//   - On PostgreSQL 13 to 15, the node failed before the first checkpoint after its promotion, so
+//     pg_rewind would read the wrong timeline.
+//   - On PostgreSQL 13, the node belongs to a standby cluster and has used up the attempts in
+//     Config.Rejoin, because pg_rewind refuses a standby as its source.
+//   - The source has had no free connection slot for 5 s. A node with more than 4 GB of data first
+//     uses up the attempts in Config.Rejoin.
+//   - Two of the node's tablespace links lead to one location.
+//
+// A clone or rewind starts over if the source's host has not responded for about 20 s, or if the
+// transfer has stalled for a minute. The limit is 30 minutes while the source writes its checkpoint
+// or lists its files, and for a clone command of the user's.
 //
 // Clone creates the copy in DataDir.new, renames the old data to DataDir.old and the copy to
 // DataDir, and removes the old data. If DataDir is a mount point or its parent is not writable, the

@@ -36,6 +36,11 @@
 //   - The application's password is checked every 10 minutes, and every 20 s after a failure.
 //   - Warming and the list of long transactions run at most every minute, but sooner after the
 //     first failures and on request. They log in once per database, and can leave four backends.
+//     GET /transactions describes up to 20 index builds and transactions that have run for more
+//     than 2 s, without their query text.
+//
+// A test login that hangs for 2 s is terminated, so that it does not hold up CREATE DATABASE or
+// DROP DATABASE. Only failed logins appear in PostgreSQL's log, unless log_connections is on.
 //
 // The bounds of the checks of other nodes apply to each pair of nodes:
 //

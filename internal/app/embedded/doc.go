@@ -10,6 +10,11 @@
 // other members; see bootstrapOrJoin. After that, etcd's member list takes precedence over the
 // configured one; see Current. Members, Remove and Repair implement operator commands.
 //
+// Each node saves that list in members.json, and uses it until dcs.endpoints is changed. A member
+// reads a changed configuration file only when its agent restarts. A store that is restored from a
+// snapshot has a new cluster ID and higher revisions, so old members and delayed writes cannot
+// affect it.
+//
 // # Leadership
 //
 // Each agent uses its local member. The etcd leadership moves away from the primary's host and zone

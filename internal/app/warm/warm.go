@@ -1,6 +1,10 @@
 // Package warm restores a server's speed after a promotion. Beforehand, each replica loads the blocks that
 // the primary has in its shared buffers. Afterward, the new primary counts the dead rows again.
 //
+// Every node lists its buffers once a minute, or proportionally less often above 8 GB. A replica
+// reads the primary's list from GET /buffers?page=N, starting at page 0. That endpoint returns
+// status 412 on a replica, and while warming is off.
+//
 // All of this runs alongside the node, in sessions of its own. No election waits for it.
 package warm
 

@@ -1,5 +1,5 @@
-// Package yamldoc parses a YAML document within the limits that docs/configuration.md lists, and
-// converts JSON to YAML. It is separate from package input so that package ha needs no parser.
+// Package yamldoc parses a YAML document within the limits that package input lists, and converts
+// JSON to YAML. It is separate from package input so that package ha needs no parser.
 package yamldoc
 
 import (

@@ -23,7 +23,7 @@ const (
 	loadTime  = 10 * time.Second
 )
 
-// BenchmarkFleet measures the figures in docs/fleets.md. Run it with -benchtime 1x.
+// BenchmarkFleet measures the figures in docs/benchmarks.md. Run it with -benchtime 1x.
 func BenchmarkFleet(b *testing.B) {
 	c, _ := testbed.StartCluster(b, testbed.ClusterConfig{NoCommitModule: true})
 	source, err := c.Client(b.Context())
