@@ -5,8 +5,8 @@
 //
 // All keys are stored in that object, so a transaction on any number of keys is a single write.
 // Concurrent calls are batched into one write. A write that conflicts with another client's is
-// retried against the new content. The store tolerates a proxy that repeats a write, or that returns
-// status 503 for one that was applied.
+// retried against the new content. The store tolerates a proxy that repeats a write, or that
+// returns status 503 for one that was applied.
 //
 // # Sessions
 //
