@@ -3,6 +3,7 @@ package config
 import (
 	"cmp"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -44,7 +45,7 @@ type Config struct {
 
 	file    string            // empty if there is no file
 	env     func() []string   // "NAME=value" entries; a function, so that formatting a Config cannot reveal secrets
-	origins map[string]origin // origin of each key that is set explicitly
+	origins map[string]origin // origin of each key that is set explicitly; see also noteEntries
 	record  *Record
 	base    *base
 }
@@ -278,6 +279,33 @@ func (c *Config) Where(key string) string {
 func (c *Config) Problem(key, sentence string) error {
 	return &Error{Problems: []Problem{c.Remark(key, sentence)}}
 }
+
+// noteEntries records the origin of each entry of a map, as KEY.NAME in lowercase.
+func (c *Config) noteEntries(key string, v value) {
+	for _, entry := range v.fields {
+		at := entry.at
+		if v.at.line == 0 { // The map is not from a file.
+			at = v.at
+		}
+		c.origins[key+"."+strings.ToLower(entry.name)] = at
+	}
+}
+
+// ParameterProblem is like [Config.Problem] for a message in which PostgreSQL rejects parameters. It
+// locates the first configured parameter that the message quotes, or the given key if there is none.
+func (c *Config) ParameterProblem(key, sentence string) error {
+	for _, quoted := range quotedName.FindAllStringSubmatch(sentence, -1) {
+		for _, section := range []string{"postgres.parameters.", "postgres.defaults."} { // in order of precedence
+			entry := section + strings.ToLower(quoted[1])
+			if _, isSet := c.origins[entry]; isSet {
+				return c.Problem(entry, sentence)
+			}
+		}
+	}
+	return c.Problem(key, sentence)
+}
+
+var quotedName = regexp.MustCompile(`"([\w.]+)"`)
 
 // Remark returns a warning about the value of a key.
 func (c *Config) Remark(key, sentence string) Problem {

@@ -52,6 +52,7 @@ func (l *loader) fromRecord(r *Record) {
 			continue
 		}
 		l.config.origins[v.key.Name] = at
+		l.config.noteEntries(v.key.Name, v.value)
 	}
 }
 

@@ -251,6 +251,7 @@ func (l *loader) set(key Key, v value) {
 		}
 	}
 	l.config.origins[key.Name] = v.at
+	l.config.noteEntries(key.Name, v)
 }
 
 // secrets reads the password files.

@@ -77,9 +77,9 @@ func TestInvalidRecord(t *testing.T) {
 		"postgres: {data_dir: /x}\n":               "edited:1:12: postgres.data_dir: cannot be set cluster-wide; set it in the configuration file of each node",
 		"timing: {ttl: 20}\n":                      "edited:1:15: timing.ttl: 20 has no unit; did you mean 20s?",
 		"mode:\n":                                  "edited:1:1: mode: has no value; add one or remove the key",
-		"mode: [a]\n":                              "edited:1:7: mode: found a list, but expected a single value",
+		"mode: [a]\n":                              "edited:1:7: mode: found a list, but expected a single value; put quotes around a value that starts with [, as in \"[::1]\"",
 		"mode: async\n---\nmode: quorum\n":         "edited:2:1: unexpected second YAML document; the file must contain only one",
-		"postgres:\n  parameters: {work_mem: [1]}": "edited:2:16: postgres.parameters: found a list in entry work_mem, but expected a single value",
+		"postgres:\n  parameters: {work_mem: [1]}": "edited:2:16: postgres.parameters: found a list in entry work_mem, but expected a single value; put quotes around a value that starts with [, as in \"[::1]\"",
 	} {
 		_, err := config.ParseRecord("edited", []byte(text))
 		require.EqualError(t, err, want, text)

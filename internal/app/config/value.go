@@ -44,7 +44,7 @@ func store(target any, v value) error {
 		return storeMap(t, v)
 	}
 	if v.kind != scalar {
-		return fmt.Errorf("found %s, but expected a single value", v.kind)
+		return fmt.Errorf("found %s, but expected a single value%s", v.kind, quotesHint(v.kind))
 	}
 	switch t := target.(type) {
 	case *string:
@@ -122,7 +122,7 @@ func storeList(target *[]string, v value) error {
 	items := make([]string, len(v.items))
 	for i, item := range v.items {
 		if item.kind != scalar {
-			return fmt.Errorf("found %s in element %d, but expected a single value%s", item.kind, i+1, colonHint(item.kind))
+			return fmt.Errorf("found %s in element %d, but expected a single value%s", item.kind, i+1, quotesHint(item.kind))
 		}
 		items[i] = item.text
 	}
@@ -137,7 +137,7 @@ func storeMap(target *map[string]string, v value) error {
 	pairs := make(map[string]string, len(v.fields))
 	for _, f := range v.fields {
 		if f.kind != scalar {
-			return fmt.Errorf("found %s in entry %s, but expected a single value%s", f.kind, f.name, colonHint(f.kind))
+			return fmt.Errorf("found %s in entry %s, but expected a single value%s", f.kind, f.name, quotesHint(f.kind))
 		}
 		pairs[f.name] = f.text
 	}
@@ -145,12 +145,16 @@ func storeMap(target *map[string]string, v value) error {
 	return nil
 }
 
-// colonHint returns a hint for a string that was parsed as a map because it contains a colon.
-func colonHint(k kind) string {
-	if k == mapping {
-		return "; quote values that contain a colon"
+// quotesHint returns the remedy for a string that was parsed as a list or a map.
+func quotesHint(k kind) string {
+	switch k {
+	case list:
+		return `; put quotes around a value that starts with [, as in "[::1]"`
+	case mapping:
+		return "; put quotes around a value that starts with { or contains a colon"
+	default:
+		return ""
 	}
-	return ""
 }
 
 // nearestName returns the element of names that is most similar to the given name, or "" if no

@@ -60,7 +60,7 @@ func CheckParameters(cfg *config.Config) error {
 		return nil
 	}
 	if err := pgctl.Check(localnode.LocalServer(cfg)); errors.Is(err, pg.ErrParameter) {
-		return cfg.Problem("postgres.parameters", configkey.InKeys(err.Error()))
+		return cfg.ParameterProblem("postgres.parameters", configkey.InKeys(err.Error()))
 	}
 	return nil
 }

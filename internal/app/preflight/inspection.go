@@ -187,6 +187,9 @@ func (in *inspection) problem(key string, err error) error {
 	if err == nil {
 		return nil
 	}
+	if errors.Is(err, pg.ErrParameter) {
+		return in.cfg.ParameterProblem(key, configkey.InKeys(err.Error()))
+	}
 	return in.cfg.Problem(key, configkey.InKeys(err.Error()))
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 
 	"github.com/pghad/pghad/internal/pgquote"
@@ -17,6 +18,9 @@ import (
 )
 
 // This file has the trials that end before the postmaster allocates anything.
+
+// placeInFile matches the end of a complaint. It is of no use to the operator if the file is temporary.
+var placeInFile = regexp.MustCompile(` in file ".*" line \d+$`)
 
 // Parse has PostgreSQL parse the parameters in dir, which it creates and then removes.
 func (r Runner) Parse(dir string, parameters map[string]string) error {
@@ -31,6 +35,9 @@ func (r Runner) Parse(dir string, parameters map[string]string) error {
 	if failed := (*process.ToolError)(nil); errors.As(err, &failed) {
 		cause := err
 		if complaints := diagnose.Complaints(failed.Output); len(complaints) > 0 {
+			for i, complaint := range complaints {
+				complaints[i] = placeInFile.ReplaceAllString(complaint, "")
+			}
 			cause = errors.New(diagnose.Summarize(complaints))
 		}
 		err = &pg.FaultError{Kind: pg.ErrParameter, Path: r.Programs.BinDir, Err: cause, Remedy: "correct Config.Parameters"}
