@@ -36,7 +36,7 @@ func (f *bootstrapper) init(ctx context.Context) error {
 	if err := f.server.requireProtections(ctx, false); err != nil {
 		return err
 	}
-	if err := f.beginInit(ctx, swap.UnfinishedInit); err != nil {
+	if err := f.beginInit(ctx, swap.Unfinished{Kind: swap.UnfinishedInit}); err != nil {
 		return err
 	}
 	if err := f.initdb(ctx); err != nil {
@@ -72,7 +72,7 @@ func (f *bootstrapper) initdb(ctx context.Context) error {
 
 // beginInit prepares an empty data directory and marks it as unfinished, so that it cannot be
 // started. It first clears anything that an interrupted initdb or restore left behind.
-func (f *bootstrapper) beginInit(ctx context.Context, kind string) error {
+func (f *bootstrapper) beginInit(ctx context.Context, marker swap.Unfinished) error {
 	if err := f.requireIdle(ctx); err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (f *bootstrapper) beginInit(ctx context.Context, kind string) error {
 	if err := f.cfg.account.MakeDir(f.cfg.DataDir, 0o700); err != nil {
 		return err
 	}
-	return f.data.unfinishedFile().Write(swap.Unfinished{Kind: kind})
+	return f.data.unfinishedFile().Write(marker)
 }
 
 // requireIdle returns an error if a server is running, and waits for the processes left by a killed

@@ -3,6 +3,7 @@ package pgctl
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/postgres/conf"
@@ -79,7 +80,8 @@ func (f *bootstrapper) copyBackup(ctx context.Context, r *restore.Restore) error
 		r.Backup.Reportf("recovering the backup that was already copied")
 		return nil
 	}
-	if err := f.beginInit(ctx, swap.UnfinishedRestore); err != nil {
+	began := time.Now() // to compare with the times of files
+	if err := f.beginInit(ctx, swap.Unfinished{Kind: swap.UnfinishedRestore, CopyBegan: began}); err != nil {
 		return err
 	}
 	if err := r.Copy(ctx); err != nil {

@@ -12,7 +12,9 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/pitr"
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/postgres/wal"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
@@ -351,4 +353,29 @@ func TestRestoreIgnoresCleanupCommands(t *testing.T) {
 	require.NoFileExists(t, ran)
 	require.Empty(t, n.sql("SHOW archive_cleanup_command"))
 	require.Empty(t, n.sql("SHOW recovery_end_command"))
+}
+
+// TestRestoreRefusesLinksIntoTheBackup restores a backup whose WAL is outside its data directory.
+func TestRestoreRefusesLinksIntoTheBackup(t *testing.T) {
+	t.Parallel()
+	backup := newPrimary(t, "a").baseBackup()
+	backupWAL := backup + "-wal"
+	require.NoError(t, os.Rename(backup+"/pg_wal", backupWAL))
+	require.NoError(t, os.Symlink(backupWAL, backup+"/pg_wal"))
+	time.Sleep(1100 * time.Millisecond) // Newer files could be the command's own.
+	before, err := filepath.Glob(backupWAL + "/*")
+	require.NoError(t, err)
+
+	b := newNode(t, "b")
+	began := time.Now()
+	require.ErrorContains(t, b.Restore(b.ctx(), pitr.Backup{Command: []string{"cp", "-a", backup + "/.", "{dir}"}}), backupWAL)
+	after, err := filepath.Glob(backupWAL + "/*")
+	require.NoError(t, err)
+	require.Equal(t, before, after)
+	marker, _, err := swap.ReadUnfinished(host.User{}, b.cfg.StateDir)
+	require.NoError(t, err)
+	require.WithinRange(t, marker.CopyBegan, began, time.Now(), "a rollback needs this time to spare the backup")
+
+	const copyAndLink = `cp -a "$0"/. "$1" && cp -a "$0-wal" "$0-copy" && ln -sfn "$0-copy" "$1"/pg_wal`
+	require.NoError(t, b.Restore(b.ctx(), pitr.Backup{Command: []string{"sh", "-c", copyAndLink, backup, "{dir}"}}))
 }

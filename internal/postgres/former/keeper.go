@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
 	"github.com/pghad/pghad/internal/postgres/host"
+	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/pg"
 )
@@ -566,12 +567,20 @@ func (k *Keeper) DeleteTablespaceVersion(version int) error {
 // DeleteUnused deletes data that was restored into an empty data directory and never used, including the
 // directories that it has in its tablespaces.
 func (k *Keeper) DeleteUnused() error {
+	left, _, err := swap.ReadUnfinished(k.user, k.cfg.StateDir)
+	if err != nil {
+		return err
+	}
 	var dirs []string
 	// Delete only the backup's version, because another server may share a tablespace's location.
 	if version := datadir.RestoredMajor(k.cfg.DataDir); version != "" {
 		dirs, _ = filepath.Glob(filepath.Join(datadir.EscapeGlob(k.cfg.DataDir), "pg_tblspc", "*", "PG_"+version+"_*")) // the pattern is valid
 	}
 	for _, dir := range dirs {
+		// The links of an interrupted copy are unchecked, and may lead into the backup itself.
+		if !pitr.IsRestored(dir, left.CopyBegan) {
+			continue
+		}
 		if err := k.user.RemoveAll(dir); err != nil {
 			return fmt.Errorf("could not delete the new data: %w", err)
 		}

@@ -6,12 +6,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/former"
+	"github.com/pghad/pghad/internal/postgres/host"
 	"github.com/pghad/pghad/internal/postgres/major"
+	"github.com/pghad/pghad/internal/postgres/swap"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
@@ -116,6 +119,19 @@ func TestDeleteUnusedPartialRestore(t *testing.T) {
 		shell("mkdir -p data/pg_tblspc space/PG_14_1/5 space/PG_15_1/5; ln -s ../../space data/pg_tblspc/16384; " + script)
 		require.NoError(t, keeper.DeleteUnused(), script)
 		require.Equal(t, left, shell("ls data; ls space"), script)
+	}
+}
+
+// A killed restore has not checked the links of its copy.
+func TestDeleteUnusedKeepsTheBackupsTablespace(t *testing.T) {
+	t.Parallel()
+	for sinceCreation, left := range map[time.Duration]string{time.Hour: "PG_15_1", -time.Hour: ""} {
+		keeper, dir, shell := newKeeper(t)
+		shell("mkdir -p data/pg_tblspc space/PG_15_1/5; ln -s ../../space data/pg_tblspc/16384")
+		marker := swap.Unfinished{Kind: swap.UnfinishedRestore, CopyBegan: time.Now().Add(sinceCreation)}
+		require.NoError(t, swap.UnfinishedFile(host.User{}, dir+"/state").Write(marker))
+		require.NoError(t, keeper.DeleteUnused())
+		require.Equal(t, left, shell("ls data; ls space"))
 	}
 }
 

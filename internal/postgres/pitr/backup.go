@@ -18,7 +18,8 @@ import (
 type Backup struct {
 	// Command is the program, with its arguments, that fills the data directory. It runs as
 	// the server's user. In each argument, {dir} is replaced by the directory, which exists and is empty.
-	// The command must produce a base backup or the data of a server that was shut down.
+	// The command must produce a base backup or the data of a server that was shut down. Its links
+	// must lead to files that it has written; see DropForeignLinks.
 	Command []string
 	// RestoreCommand is the restore_command, with %f and %p. If it is empty, recovery uses only the
 	// WAL that Command restored, and FallbackWALDirs.
@@ -50,7 +51,7 @@ type Backup struct {
 	// open for reading on the controller's socket. Its error fails the restore.
 	Review func() error `json:"-"`
 	// CopyOnly makes Restore return ErrCopied before recovery. A later call for the same backup and
-	// target recovers that copy. The copy must not link to existing files; see DropForeignLinks.
+	// target recovers that copy.
 	CopyOnly bool `json:"-"`
 	// Growing is true if a cluster may archive further WAL while recovery runs to the end of the archive.
 	Growing bool `json:"-"`

@@ -14,7 +14,7 @@ import (
 
 func TestDropForeignLinks(t *testing.T) {
 	t.Parallel()
-	for link, file := range map[string]string{"pg_tblspc/1": "PG_15_1", "pg_wal": "000000010000000000000001"} {
+	for file, link := range map[string]string{"PG_15_1": "pg_tblspc/1", "000000010000000000000001": "pg_wal", "archive_status": "pg_wal"} {
 		dir, target := t.TempDir(), t.TempDir()
 		link = filepath.Join(dir, link)
 		require.NoError(t, os.WriteFile(dir+"/PG_VERSION", []byte("15\n"), 0o600))

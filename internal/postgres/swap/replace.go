@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
 	"github.com/pghad/pghad/internal/postgres/datadir"
@@ -629,6 +630,9 @@ type Unfinished struct {
 	// Copied is true if a rewind has finished but its minimum recovery point has not been
 	// determined yet.
 	Copied bool `json:"copied,omitempty"`
+	// CopyBegan is the start of a backup's command. It is set until the copy is complete and its links
+	// are known to lead to its own files.
+	CopyBegan time.Time `json:"copy_began,omitzero"`
 }
 
 const (

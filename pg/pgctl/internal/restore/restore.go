@@ -4,6 +4,7 @@ package restore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
@@ -85,13 +86,12 @@ func (r *Restore) Copy(ctx context.Context) error {
 	_, err := r.Programs.Execute(ctx, process.Tool{Argv: argv, Configured: r.Backup.Command, Env: []string{anyTimeline}})
 	stop()
 	// This comes before every other error, because the caller then deletes the copy with its tablespaces.
-	if r.Backup.CopyOnly {
-		if err := pitr.DropForeignLinks(r.Shell.User, r.Shell.DataDir, began); err != nil {
-			return err
-		}
+	linkErr := pitr.DropForeignLinks(r.Shell.User, r.Shell.DataDir, began)
+	if err != nil { // The command may have failed before it could change a link.
+		return errors.Join(diagnose.ToolFault(r.Shell.DataDir, "", err), linkErr)
 	}
-	if err != nil {
-		return diagnose.ToolFault(r.Shell.DataDir, "", err)
+	if linkErr != nil {
+		return linkErr
 	}
 	if err := datadir.CheckVersion(r.Shell.DataDir, r.Programs.BinDir, r.Version); err != nil {
 		return err
