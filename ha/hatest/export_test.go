@@ -72,3 +72,9 @@ func NewPlanOf(seed uint64, kind string) Plan {
 	drawKinds(&p, r, []int{n})
 	return p
 }
+
+// WithoutModule returns the plan for servers that lack pghad's module.
+func (p Plan) WithoutModule() Plan {
+	p.withoutModule = true
+	return p
+}

@@ -108,6 +108,9 @@ func (s *servers) working() bool {
 
 // drawLargeServers makes some operations take up to minutes in one open plan in eight.
 func drawLargeServers(p *Plan, r *rand.Rand) {
+	// The record must be true without the module, so most plans omit it. Only the module can limit the
+	// time until commits wait if a checkpoint is long.
+	p.withoutModule = true
 	if r.IntN(8) > 0 || len(p.Expect) > 0 {
 		return
 	}
@@ -116,6 +119,7 @@ func drawLargeServers(p *Plan, r *rand.Rand) {
 			if r.IntN(3) == 0 && node != p.witness {
 				takes := logUniform(r, 3*time.Second, 3*time.Minute).Round(time.Millisecond)
 				p.Incidents = append(p.Incidents, Incident{At: warmUp, Verb: "large", Args: []string{node, operation, takes.String()}, For: p.Length})
+				p.withoutModule = p.withoutModule && operation != "checkpoint"
 			}
 		}
 	}

@@ -210,7 +210,7 @@ func threeNodes(seed uint64, length time.Duration) hatest.Plan {
 		Seed: seed, Nodes: 3, Clients: 2, Every: 200 * time.Millisecond, Length: length, SlowDown: 1, Retry: time.Second, Mode: quorum.ModeQuorum,
 		Timing:  ha.Timing{RemovalDelay: time.Second}.Defaults(),
 		Network: hatest.Network{LatencyMin: time.Millisecond, LatencyMax: 2 * time.Millisecond, Tail: 20 * time.Millisecond},
-	}
+	}.WithoutModule()
 }
 
 // frozenCheckpointersPlan freezes the standbys' checkpointers before a failover, so that the new

@@ -70,6 +70,8 @@ type Plan struct {
 	// embedded selects a store whose servers run with the agents. It is available only while a majority
 	// of them is running.
 	embedded bool
+	// withoutModule leaves it to the checkpointer to make commits wait; see pgmodel.Config.Module.
+	withoutModule bool
 
 	Incidents []Incident
 	Expect    []Expectation // checked in addition to the invariants
@@ -228,6 +230,9 @@ func (p Plan) String() string {
 	if p.embedded {
 		b.WriteString("embedded-store\n")
 	}
+	if p.withoutModule {
+		b.WriteString("without-module\n")
+	}
 	b.WriteString("\n")
 	for _, i := range p.Incidents {
 		b.WriteString(i.String() + "\n")
@@ -342,6 +347,8 @@ func (p *Plan) parse(line string) error {
 		p.Budget = true
 	case "object-store":
 		p.object = true
+	case "without-module":
+		p.withoutModule = true
 	case "embedded-store":
 		p.embedded = true
 	case "at", "on", "from":

@@ -108,7 +108,8 @@ func simulateAgent(t *testing.T, plan Plan, agent Agent, transcript io.Writer, a
 		witness: plan.witness,
 		careful: transcript != nil,
 		Seed:    plan.Seed, Hosts: plan.nodeNames(), Agent: agent, Network: plan.Network, SlowDown: plan.SlowDown,
-		Postgres: &pgmodel.Config{Logical: plan.consumer, Features: plan.features}, guard: plan.Guard, spare: plan.hasIncident("namesake"), retry: plan.Retry, Transcript: transcript,
+		Postgres: &pgmodel.Config{Logical: plan.consumer, Features: plan.features, Module: !plan.withoutModule},
+		guard:    plan.Guard, spare: plan.hasIncident("namesake"), retry: plan.Retry, Transcript: transcript,
 		object: plan.object, streamTimeout: plan.Timing.ElectionTimeout * 4 / 5, // the same formula as in the daemon
 	}
 	var result Result

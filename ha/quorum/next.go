@@ -123,7 +123,8 @@ func (v View) claim(goal target) Step {
 			return on(WriteRecord) // the record claims no copies, so no barrier is needed
 		}
 		// The setting may have been empty. Commits then do not wait for any standby until the
-		// checkpointer has loaded the new setting; see Checkpoints.
+		// checkpointer has loaded the new setting; see Checkpoints. pghad's module makes them wait
+		// earlier, but the record must be true without it.
 		if !p.armed && !v.sound() {
 			return on(Checkpoint)
 		}

@@ -48,6 +48,10 @@ type Config struct {
 	// Logical makes the servers report that they support failover slots; see Cluster.Consume.
 	Logical bool
 
+	// Module makes commits wait as soon as SyncView has returned a setting, as pghad's module does. Its
+	// protection of canceled commits is not modeled.
+	Module bool
+
 	// Features lists which of pg.FeatureFitness, pg.FeatureAccess and pg.FeatureCatchUp the
 	// controllers support.
 	Features []pg.Feature

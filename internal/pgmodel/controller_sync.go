@@ -148,6 +148,10 @@ func (k *Controller) syncView(ctx context.Context) (view pg.SyncView, settingsAp
 			view.Flush = p.flushed()
 		}
 		settingsApplied = k.settingsApplied()
+		asksModule := settingsApplied && !k.syncUnverified && !view.Setting.Empty()
+		if asksModule && k.c.cfg.Module {
+			p.sync.define(p, true)
+		}
 		return nil
 	})
 	return view, settingsApplied, err

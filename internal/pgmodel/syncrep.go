@@ -19,7 +19,7 @@ const (
 
 // syncRep models the shared memory of synchronous replication in syncrep.c.
 type syncRep struct {
-	// defined indicates whether commits wait at all. Only the checkpointer changes it.
+	// defined indicates whether commits wait at all. Only the checkpointer clears it; see Config.Module.
 	defined bool
 	// The positions up to which commits have been released, for each wait mode.
 	write, flush, apply pg.LSN

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
@@ -32,6 +33,8 @@ type configuration struct {
 	data       *data
 	swap       *swap.Directory
 	overridden string // the managed settings that Status last found overridden; protected by mu
+	// requiresStandbys is true if requireStandbys has succeeded since the last setSync.
+	requiresStandbys atomic.Bool
 }
 
 // change edits the settings and writes them. If the server is running, it also reloads the
@@ -356,6 +359,7 @@ func (c *configuration) reapply(ctx context.Context) error {
 }
 
 func (c *configuration) setSync(ctx context.Context, value string) error {
+	defer c.requiresStandbys.Store(false)
 	server, err := c.server.adopt()
 	if err != nil {
 		return err
@@ -398,7 +402,28 @@ func (c *configuration) currentSyncView(ctx context.Context) (pg.SyncView, error
 	if err != nil {
 		return pg.SyncView{}, fmt.Errorf("could not query synchronous replication state: %w", err)
 	}
+	if !view.Setting.Empty() {
+		if err := c.requireStandbys(ctx); err != nil {
+			return pg.SyncView{}, fmt.Errorf("could not make commits wait for standbys: %w", err)
+		}
+	}
 	return view, nil
+}
+
+// requireStandbys has the commit module make commits wait at once. After an empty setting, PostgreSQL
+// leaves that to the checkpointer, which may be busy for minutes. This is not a step of setSync, so that
+// it also follows a change that was interrupted.
+func (c *configuration) requireStandbys(ctx context.Context) error {
+	if c.requiresStandbys.Swap(true) {
+		return nil
+	}
+	err := c.sessions.withProbe(ctx, "run statement", func(p *probe) error {
+		return p.Exec(ctx, "SET pghad_hold.require_standbys = on")
+	})
+	if err != nil {
+		c.requiresStandbys.Store(false)
+	}
+	return err
 }
 
 // syncView queries the state once, and reports whether the most recently written settings are in

@@ -149,6 +149,35 @@ func TestCommitModuleHoldsCommits(t *testing.T) {
 	require.Error(t, <-stopped.result)
 }
 
+// TestCommitModuleDoesNotWaitForTheCheckpointer freezes the checkpointer, which then postpones the
+// reload as it does during a long checkpoint.
+func TestCommitModuleDoesNotWaitForTheCheckpointer(t *testing.T) {
+	t.Parallel()
+	const insert = "INSERT INTO t VALUES (1)"
+	a := newPrimary(t, "a", withModule(t))
+	checkpointer, err := strconv.Atoi(a.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))
+	require.NoError(t, err)
+	t.Cleanup(func() { _ = syscall.Kill(checkpointer, syscall.SIGCONT) })
+	for range 2 {
+		a.await("the checkpointer to hold no lock", func() bool {
+			return a.sql(fmt.Sprint("SELECT wait_event FROM pg_stat_activity WHERE pid = ", checkpointer)) == "CheckpointerMain"
+		})
+		require.NoError(t, syscall.Kill(checkpointer, syscall.SIGSTOP))
+		require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{Method: pg.SyncAny, K: 1, Names: []string{"absent"}}))
+		a.sql("SET ROLE pg_monitor; SET pghad_hold.require_standbys = on")
+		a.sql(insert) // The setting alone has no effect, nor has the request of another role.
+		_, err = a.SyncView(a.ctx())
+		require.NoError(t, err)
+		w := a.interrupt(0, insert)
+
+		require.NoError(t, a.SetSync(a.ctx(), pg.SyncSetting{}))
+		a.sql("SET pghad_hold.require_standbys = on")
+		require.Equal(t, "1", a.sql("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'"), "only the checkpointer releases commits")
+		require.NoError(t, syscall.Kill(checkpointer, syscall.SIGCONT))
+		require.NoError(t, <-w.result)
+	}
+}
+
 // TestCommitModuleWithoutSlots fills even the superusers' slots with waiting commits.
 func TestCommitModuleWithoutSlots(t *testing.T) {
 	t.Parallel()

@@ -426,7 +426,8 @@ func (c *Controller) SetSync(ctx context.Context, setting pg.SyncSetting) error 
 
 // SyncView implements pg.Controller. It first completes any settings change that was interrupted by
 // a canceled context or by a crash of the previous controller. The setting that it returns
-// therefore stays in effect until the next SetSync.
+// therefore stays in effect until the next SetSync. With the commit module, commits already wait for
+// that setting's standbys, even if the checkpointer has not loaded it yet.
 func (c *Controller) SyncView(ctx context.Context) (pg.SyncView, error) {
 	return c.config.currentSyncView(ctx)
 }

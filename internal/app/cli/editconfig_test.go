@@ -10,6 +10,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/cli"
@@ -282,6 +283,35 @@ func TestEditConfigWaits(t *testing.T) {
 	got = s.run(t.Context(), "edit-config", "--yes", "--set", "strict=true", "--wait", "--timeout", "1ms")
 	require.Equal(t, 3, got.code)
 	require.Contains(t, got.err, "pghad: timed out after 1ms; version 4 was written, but these nodes have not applied it yet: ")
+}
+
+func TestEditConfigWaitsUntilAsyncModeHasEnded(t *testing.T) {
+	t.Parallel()
+	s := newFakeCluster(t, testbed.StartEtcd(t), "orders")
+	now, err := ha.ReadRecords(t.Context(), s.store, s.keys)
+	require.NoError(t, err)
+	safe := now.Quorum.Value
+	leaving := safe
+	leaving.K = 0
+	s.Put(map[string]any{s.keys.Quorum(): leaving})
+	// edit changes the mode, which the nodes apply. It calls react if the command then still waits.
+	edit := func(version uint64, mode string, react func()) result {
+		applied := stored.Member{Format: 1, Config: &record.ConfigState{Version: version}}
+		defer s.when(func(now stored.Cluster) bool { return now.Config.Value.Version == version }, func() {
+			s.Put(map[string]any{s.keys.Member("a"): applied, s.keys.Member("b"): applied, s.keys.Member("c"): applied})
+		})()
+		args := []string{"edit-config", "--yes", "--wait", "--set", "mode=" + mode}
+		if react == nil {
+			return s.run(t.Context(), append(args, "--timeout", "1s")...)
+		}
+		return s.runAndReact(t.Context(), "second copy", react, args...)
+	}
+	got := edit(1, "async", func() { t.Error("async mode needs no wait") })
+	require.Equal(t, 0, got.code, got.err)
+	got = edit(2, "sync", nil)
+	require.Equal(t, 3, got.code, got.err)
+	got = edit(3, "quorum", func() { s.Put(map[string]any{s.keys.Quorum(): safe}) })
+	require.Equal(t, 0, got.code, got.err)
 }
 
 func TestEditConfigRefusesAgentsThatIgnoreIt(t *testing.T) {

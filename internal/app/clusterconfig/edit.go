@@ -4,6 +4,7 @@ package clusterconfig
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,6 +20,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/quorum"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/preflight"
@@ -29,6 +31,7 @@ import (
 	"github.com/pghad/pghad/internal/osuser"
 	"github.com/pghad/pghad/internal/redact"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -412,8 +415,43 @@ func (e *configEdit) await(ctx context.Context, version uint64, changes []Differ
 	}
 	if len(refusing) > 0 {
 		err = task.Failed(fmt.Errorf("version %d was written, but %s", version, strings.Join(refusing, "; ")))
+	} else if slices.ContainsFunc(changes, selectsSafeMode) {
+		err = e.awaitSecondCopy(waiting, version)
 	}
 	return e.result(ctx, version, changes, view), err
+}
+
+func selectsSafeMode(d Difference) bool {
+	var mode string
+	if d.Key != "mode" || json.Unmarshal(d.After, &mode) != nil {
+		return false
+	}
+	return mode != "" && !strings.EqualFold(mode, string(quorum.ModeAsync))
+}
+
+// awaitSecondCopy waits until the cluster has left async mode. That the nodes have applied the
+// configuration does not mean that commits wait yet.
+func (e *configEdit) awaitSecondCopy(ctx context.Context, version uint64) error {
+	for first := true; ; first = false {
+		records, err := e.Records(ctx)
+		if err == nil && !isLeavingAsync(records) {
+			return nil
+		}
+		if first {
+			e.Sayf("waiting until every commit has a second copy")
+		}
+		if timectx.Pause(ctx, e.Timing.Observe/4) != nil {
+			return task.Failed(fmt.Errorf("%w; version %d was written, but a failover cannot rely on a second copy of each commit yet; "+
+				"that takes a streaming replica and two checkpoints; see pghad why", task.StopReason(ctx), version))
+		}
+	}
+}
+
+// isLeavingAsync reports whether the record does not claim a second copy yet. A single node never does,
+// and a standby cluster has no commits of its own.
+func isLeavingAsync(records stored.Cluster) bool {
+	recorded := records.Quorum.Value
+	return !records.Follows() && recorded.K == 0 && len(recorded.Members) > 0
 }
 
 func (e *configEdit) result(ctx context.Context, version uint64, changes []Difference, view admin.ConfigView) *Edited {

@@ -15,10 +15,13 @@
  * which never sends them again.  We therefore make its workers wait for the
  * standbys, which by default they do not.
  *
+ * Finally, we let pghad make commits wait without the checkpointer's help.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include <signal.h>
 #include <unistd.h>
 
 #include "access/twophase.h"
@@ -26,6 +29,7 @@
 #include "access/xlog.h"
 #include "miscadmin.h"
 #include "pgstat.h"
+#include "postmaster/interrupt.h"
 #include "replication/logicalworker.h"
 #include "replication/syncrep.h"
 #include "storage/latch.h"
@@ -189,12 +193,46 @@ on_transaction(XactEvent event, void *arg)
 	}
 }
 
-/* Finishing a prepared transaction waits without any transaction event. */
+/*
+ * Commits wait only while a flag in shared memory says that standbys are
+ * configured.  The checkpointer sets it after a reload, which it postpones
+ * during a checkpoint that is immediate, late or syncing.  That can take
+ * minutes, so pghad's own session sets the flag too.
+ */
+static void
+require_standbys(void)
+{
+	/* Never clear the flag.  With an outdated setting, that would lose commits. */
+	if (SyncRepStandbyNames == NULL || SyncRepStandbyNames[0] == '\0')
+		return;
+	SyncRepUpdateSyncStandbysDefined();
+
+	/*
+	 * The checkpointer may just have cleared the flag for a newer setting.  It
+	 * must do so again, or commits would wait without any listed standby.
+	 */
+	if (ConfigReloadPending)
+		kill(PostmasterPid, SIGHUP);
+}
+
+/* Without this module, the statement only sets a placeholder. */
+static bool
+requests_standbys(Node *statement)
+{
+	const char *name = IsA(statement, VariableSetStmt) ? ((VariableSetStmt *) statement)->name : NULL;
+
+	return name != NULL && strcmp(name, "pghad_hold.require_standbys") == 0;
+}
+
 static void
 on_utility(PlannedStmt *pstmt, const char *query, SINCE_14(bool read_only)
 		   ProcessUtilityContext context, ParamListInfo params,
 		   QueryEnvironment *env, DestReceiver *dest, QueryCompletion *qc)
 {
+	if (requests_standbys(pstmt->utilityStmt) && superuser())
+		require_standbys();
+
+	/* Finishing a prepared transaction waits without any transaction event. */
 	if (IsA(pstmt->utilityStmt, TransactionStmt))
 	{
 		TransactionStmtKind kind = ((TransactionStmt *) pstmt->utilityStmt)->kind;
