@@ -17,6 +17,8 @@ func TestPastedValueIsAcceptedWithWarning(t *testing.T) {
 		"cp “%p” /wal/%f":          "U+201C",
 		"push –stanza=a %p":        "U+2013",
 		"cp %p /wal\u200b/%f":      "U+200B",
+		"cp %p /wal\ufe0f/%f":      "U+FE0F",
+		"cp %p /wal\u3164/%f":      "U+3164",
 		"cp %p /wal/données/日本/%f": "",
 		"cp %p /wal/%f # “x”":      "",
 	} {
