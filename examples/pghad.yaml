@@ -159,6 +159,7 @@ api:
 # A standby cluster replicates from another cluster until you run pghad promote-cluster. Set
 # bootstrap_from: standby on the node that creates it.
 #standby_cluster:
+  #name: orders-west          # only for a second site; pghad site sets it
   #hosts: [10.0.0.11, 10.0.0.12, 10.0.0.13]
   #slot: site_b               # the source cluster needs postgres.slots: {site_b: physical}
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/benbjohnson/clock"
@@ -153,7 +154,8 @@ type Settings struct {
 	Slots []pg.Slot
 	// Source lists the servers that a standby cluster replicates from. Each entry needs Host and
 	// Port. Slot optionally names the physical replication slot that the server keeps for this
-	// cluster. Name is ignored.
+	// cluster. Name is ignored. With the slot "pghad__site", the two clusters can swap their roles: this
+	// one keeps a slot of that name too, which retains WAL only while it has a primary.
 	Source []pg.Upstream
 	// Exit is as in [NodeConfig]. The default is ExitHandOver.
 	Exit Exit
@@ -233,6 +235,9 @@ func (n *Node) applySettings() {
 		s.Tags.NoLoadBalance = true
 		s.Tags.CloneFrom = false
 		s.Tags.ReplicateFrom = ""
+	}
+	if slices.ContainsFunc(s.Source, func(up pg.Upstream) bool { return up.Slot == stored.SiteSlot }) {
+		s.Slots = append(slices.Clip(s.Slots), pg.Slot{Name: stored.SiteSlot})
 	}
 	n.settings = s
 	n.elector.Reconfigure(ElectorSettings{

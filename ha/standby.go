@@ -386,12 +386,11 @@ func (l *leader) recordDemotion(ctx context.Context, now Records, shipped pg.Pos
 			now.Quorum.Guard(keys.Quorum()), now.Failover.Guard(keys.FailoverState()), now.History.Guard(keys.History()),
 			now.Promoting.Guard(keys.CurrentPromotingHost()), now.Demotion.Guard(keys.Demotion()),
 		},
-		Then: []dcs.Op{
+		Then: append([]dcs.Op{
 			{Key: keys.Quorum(), Value: stored.Encode(next)},
-			{Key: keys.History()},
 			{Key: keys.CurrentPromotingHost()},
 			{Key: keys.Demotion()},
-		},
+		}, now.RetireHistory()...),
 	})
 }
 

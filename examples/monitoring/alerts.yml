@@ -16,13 +16,13 @@ groups:
           description: No node accepts writes. Run `pghad why` to see what the cluster is waiting for.
 
       - alert: PghadTwoPrimaries
-        expr: sum by (scope) (patroni_primary) > 1
+        expr: sum by (scope) (patroni_primary) > 1 or 1 + max by (scope) (pghad_health_warnings{code="both_sites_write"} > bool 0) > 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.scope }} has {{ $value }} primaries"
           runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#two-primaries
-          description: More than one node reports that it is the primary, or two clusters have the same name.
+          description: More than one node reports that it is the primary, both sites have one, or two clusters have the same name.
 
       - alert: PghadCommitsWait
         expr: pghad_quorum_acks_missing > 0
@@ -219,7 +219,7 @@ groups:
         # Other alerts cover the excluded codes. A cluster that has only one node is not meant to survive a failure.
         expr: |
           max by (scope, code) (
-            pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved|wraparound|replay_lag|store_read_only"} > 0
+            pghad_health_warnings{code!~"no_writes|maintenance|node_down|preserved|wraparound|replay_lag|store_read_only|both_sites_write"} > 0
             unless (
               pghad_health_warnings{code=~"standbys|store_members"}
               and on (scope) count by (scope) (patroni_primary) == 1

@@ -251,7 +251,7 @@ func (h *Handler) stateRoutes() map[string]http.HandlerFunc {
 			return body, nil
 		})
 		routes["/history"] = h.cluster(func(_ *http.Request, _ string, records *stored.Cluster, _ time.Time) (any, error) {
-			return historyOf(records.History.Value), nil
+			return historyOf(records.AllTerms()), nil
 		})
 		routes["/failsafe"] = h.cluster(func(_ *http.Request, _ string, records *stored.Cluster, _ time.Time) (any, error) {
 			return failsafeOf(records), nil

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/record"
+	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/watch"
@@ -143,6 +145,7 @@ func reportOf(health Health, records *stored.Cluster, address string, now time.T
 			report.Agents = append(report.Agents, m.Value.APIURL)
 		}
 	}
+	report.Site = siteOf(records, health.cluster, health.name)
 	if published := addressOf(records, health.name); published != "" && !health.witness { // clients try every address that they learn
 		report.Address = published
 	}
@@ -173,6 +176,27 @@ func reportOf(health Health, records *stored.Cluster, address string, now time.T
 		report.Primary.State = watch.Closed // the records are outdated
 	}
 	return report
+}
+
+// siteOf describes a node's cluster as one of two sites, or returns nil if it has no other.
+func siteOf(records *stored.Cluster, cluster, node string) *watch.Site {
+	other, otherHosts := clusterstate.OtherSite(*records)
+	if other == "" {
+		return nil
+	}
+	own, _ := records.Member(node)
+	site := &watch.Site{
+		Other:         other,
+		OtherAgents:   watch.URLsLike(own.APIURL, otherHosts),
+		Standby:       records.Follows(),
+		Hosts:         clusterstate.ServerHosts(*records),
+		Archives:      clusterstate.Archives(*records),
+		RevokedBefore: certs.Revocations{Cluster: cluster, Before: records.Certificates.Value.RevokedBefore}.Own(),
+	}
+	if history := records.History.Value; len(history) > 0 {
+		site.Since, _ = time.Parse(time.RFC3339, history[0].At) // An unknown time is the earliest.
+	}
+	return site
 }
 
 // isUnconfirmedPrimary reports whether the server accepts writes without a write lease, as it does in

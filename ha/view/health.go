@@ -38,7 +38,7 @@ const Accepting = "accepting"
 // Health describes the fault tolerance of a cluster. The JSON format is stable.
 type Health struct {
 	// Healthy is true if the cluster resumes writes automatically after the loss of any one host,
-	// and no replica has stopped replaying WAL.
+	// no replica has stopped replaying WAL, and neither site_incomplete nor both_sites_write applies.
 	Healthy bool `json:"healthy"`
 	// Tolerated is the number of arbitrary hosts that can be lost at the same time.
 	Tolerated int `json:"tolerated_failures"`
@@ -50,7 +50,7 @@ type Health struct {
 	// candidates, store_member_down, store_members, strict_off, config_differs, preserved, stray,
 	// logical_slot, logical_slots_lost, consumers_stalled, subscription, archive, at_risk,
 	// witness_full, zones, wraparound, replay_lag, unfit, cannot_start, store, store_read_only,
-	// synchronous_commit, replaced_binaries.
+	// synchronous_commit, replaced_binaries, other_site, site_incomplete, both_sites_write.
 	Warnings []pg.Warning `json:"warnings"`
 }
 

@@ -67,14 +67,15 @@ func (r Revocations) excludedSubjects() (prefixes []pkix.RDNSequence) {
 	newestFirst := func(a, b string) int { return cmp.Or(r.Before[b].Compare(r.Before[a]), cmp.Compare(a, b)) }
 	nodes := slices.SortedFunc(maps.Keys(r.Before), newestFirst)
 	lowest := timeFields(FirstIssue)
-	for _, node := range nodes[:min(len(nodes), maxExcludedNodes)] {
+	for _, key := range nodes[:min(len(nodes), maxExcludedNodes)] {
+		cluster, node := r.owner(key)
 		for _, name := range []string{ServerName, WitnessName} { // Earlier releases put no time before the name.
-			prefixes = append(prefixes, append(subjectPrefix(r.Cluster, node), attribute(oidCommonName, name)))
+			prefixes = append(prefixes, append(subjectPrefix(cluster, node), attribute(oidCommonName, name)))
 		}
-		limit := timeFields(r.Before[node])
+		limit := timeFields(r.Before[key])
 		for i := range limit {
 			for value := lowest[i]; value < limit[i]; value++ {
-				prefixes = append(prefixes, subjectPrefix(r.Cluster, node, append(slices.Clone(limit[:i]), value)...))
+				prefixes = append(prefixes, subjectPrefix(cluster, node, append(slices.Clone(limit[:i]), value)...))
 			}
 		}
 	}

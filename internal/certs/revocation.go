@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"math/big"
 	"os"
 	"path/filepath"
@@ -72,13 +73,42 @@ func issueTime(serial *big.Int) time.Time {
 // Revocations lists the revoked node certificates of a cluster. Its JSON format is stable.
 type Revocations struct {
 	Cluster string `json:"cluster"`
-	// Before holds, for each node, the issue time from which its certificates are valid.
+	// Before holds, for each node, the issue time from which its certificates are valid. A node of the
+	// other site appears as CLUSTER/NODE.
 	Before map[string]time.Time `json:"before"`
+}
+
+// owner returns the cluster and the node of a key of r.Before.
+func (r Revocations) owner(key string) (cluster, node string) {
+	if cluster, node, isForeign := strings.Cut(key, "/"); isForeign {
+		return cluster, node
+	}
+	return r.Cluster, key
+}
+
+// Own returns the entries of r.Before for the nodes of r.Cluster.
+func (r Revocations) Own() map[string]time.Time {
+	own := maps.Clone(r.Before)
+	maps.DeleteFunc(own, func(key string, _ time.Time) bool { return strings.Contains(key, "/") })
+	return own
+}
+
+// MergeSite is like Merge for the revocations of another cluster, which decides only about its own nodes.
+func (r Revocations) MergeSite(other Revocations) Revocations {
+	qualified := map[string]time.Time{}
+	for node, at := range other.Own() {
+		qualified[other.Cluster+"/"+node] = at
+	}
+	return r.Merge(qualified)
 }
 
 // Covers reports whether the certificate with the given identity is revoked.
 func (r Revocations) Covers(id Identity) bool {
-	return id.Cluster == r.Cluster && id.Issued.Before(r.Before[id.Node])
+	key := id.Node
+	if id.Cluster != r.Cluster {
+		key = id.Cluster + "/" + id.Node
+	}
+	return id.Issued.Before(r.Before[key])
 }
 
 // Revokes reports whether a certificate is revoked.
@@ -115,9 +145,11 @@ func (r Revocations) NextIssue(node string, now time.Time) time.Time {
 // maxSessionSubject is the length to which PostgreSQL truncates pg_stat_ssl.client_dn.
 const maxSessionSubject = 63
 
-// IsSessionOf reports whether client_dn in pg_stat_ssl may belong to a certificate of the node.
-func (r Revocations) IsSessionOf(node, subject string) bool {
-	prefix := "/O=" + r.Cluster + "/OU=" + node + "/"
+// IsSessionOf reports whether client_dn in pg_stat_ssl may belong to a certificate of the node with
+// the given key in r.Before.
+func (r Revocations) IsSessionOf(key, subject string) bool {
+	cluster, node := r.owner(key)
+	prefix := "/O=" + cluster + "/OU=" + node + "/"
 	return strings.HasPrefix(subject, prefix[:min(len(prefix), maxSessionSubject)])
 }
 

@@ -106,3 +106,25 @@ func TestRestrictCAsKeepsOtherCAs(t *testing.T) {
 	require.NoError(t, err)
 	require.Equal(t, restricted, again)
 }
+
+func TestMergeSite(t *testing.T) {
+	t.Parallel()
+	ca := nodecert.NewCA(t)
+	old := ca.Issue(t, "a", limit.Add(-time.Second)).Cert
+	reported := revoked()
+	reported.Before["west/b"] = limit // The other site has learned this from us.
+	west := certs.Revocations{Cluster: "west"}.MergeSite(reported)
+
+	require.True(t, west.Revokes(old))
+	require.True(t, west.RevokesSession("/O=orders/OU=a/CN=postgres", old.SerialNumber.String()))
+	require.False(t, west.Revokes(ca.Issue(t, "a", limit).Cert))
+	require.False(t, west.Covers(certs.Identity{Cluster: "west", Node: "a"}), "a local node has the same name")
+	require.Len(t, west.Before, 1, "a site decides only about its own nodes")
+	require.Empty(t, west.Own())
+
+	here, err := revoked().RestrictCAs(certs.Encode(ca.Cert))
+	require.NoError(t, err)
+	there, err := west.RestrictCAs(certs.Encode(ca.Cert))
+	require.NoError(t, err)
+	require.Equal(t, here, there)
+}

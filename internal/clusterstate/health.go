@@ -17,6 +17,7 @@ import (
 const (
 	SettingStrict   = "strict"   // "true" or "false"
 	SettingEmbedded = "embedded" // "true" if the node runs a member of the embedded etcd
+	SettingSite     = "site"     // the other site's cluster, followed by its hosts, separated by spaces
 )
 
 // EmbeddedStore is the observed state of the embedded etcd.
@@ -83,7 +84,8 @@ func (r Reading) Health() Health {
 	for _, stray := range r.Strays {
 		warnf(&h, warn.Stray, "%s", stray)
 	}
-	h.Healthy = h.Tolerated > 0
+	siteIsSound := r.checkSite(&h, leader)
+	h.Healthy = h.Tolerated > 0 && siteIsSound
 	return h
 }
 
@@ -97,6 +99,7 @@ func (r Reading) availableReplicas(h *Health, leader string) (streaming, availab
 		info, present := r.Member(name)
 		direct := info.Follows == "" || info.Follows == leader // The leader cannot observe a cascading replica.
 		leaderSeesNoStream := direct && !r.Follows() && report.Nodes[name].Stream != stateStreaming
+		unconfirmed := r.Follows() && info.State != stateStreaming // No primary vouches for the node.
 		switch {
 		case !present:
 			warnf(h, warn.NodeDown, "node %s is down; check its host and its log, and start pghad there", name)
@@ -104,7 +107,7 @@ func (r Reading) availableReplicas(h *Health, leader string) (streaming, availab
 			warnf(h, warn.Preserved, "%s", r.describePreserved(name, info.Preserved))
 		case leader == "" || name == leader:
 		case info.Witness && info.NoSync: // such a witness receives no WAL
-		case !mayBeStreaming(info) || r.ProbeError(name) != "" || leaderSeesNoStream:
+		case !mayBeStreaming(info) || r.ProbeError(name) != "" || leaderSeesNoStream || unconfirmed:
 			warnf(h, warn.NodeDown, "node %s is not streaming, or is still catching up", name)
 		case r.lackOfEvidence(name, leader) != "":
 			warnf(h, warn.Unfit, "node %s cannot be relied on in a failover: %s", name, r.lackOfEvidence(name, leader))
@@ -245,6 +248,7 @@ func (r Reading) compareSettings(h *Health) {
 		maps.Copy(keys, settingsOf(node.Value))
 	}
 	delete(keys, SettingEmbedded)
+	delete(keys, SettingSite) // Its configuration keys are compared.
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		groups := map[string][]string{}
 		for _, node := range nodes {

@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/warn"
+	"github.com/pghad/pghad/pg"
 )
 
 // change modifies a healthy cluster.
@@ -130,5 +131,38 @@ func TestHealth(t *testing.T) {
 		require.Equal(t, c.codes, strings.Join(codes, " "), name)
 		require.Equal(t, c.tolerated, health.Tolerated, name)
 		require.Equal(t, c.tolerated > 0, health.Healthy, name)
+	}
+}
+
+func TestHealthOfSite(t *testing.T) {
+	t.Parallel()
+	reports := func(code warn.Code) change {
+		return func(r *clusterstate.Reading) {
+			r.Members[0].Value.Warnings, r.Members[0].Value.WarningCodes = []string{"text"}, []string{string(code)}
+		}
+	}
+	for name, c := range map[string]struct {
+		change  change
+		healthy bool
+		codes   string
+	}{
+		"complete":        {func(*clusterstate.Reading) {}, true, ""},
+		"other site down": {reports(warn.OtherSite), true, "other_site"},
+		"two primaries":   {reports(warn.BothSitesWrite), false, "both_sites_write"},
+		"no archive":      {reports(warn.SiteIncomplete), false, "site_incomplete"},
+		"wrong password":  {reports(warn.AppPassword), false, "site_incomplete"},
+		"no slot":         {func(r *clusterstate.Reading) { r.Status.Value.Slots = nil }, false, "site_incomplete"},
+		"failing archive": {func(r *clusterstate.Reading) { r.Members[0].Value.ArchiveProblem = "why" }, false, "archive site_incomplete"},
+	} {
+		replica := stored.Member{State: "streaming", Incarnation: "1"}
+		reading := clusterstate.Reading{Cluster: clusterWithLeader(1, host("b", replica), host("c", replica))}
+		setting(clusterstate.SettingSite, "west 10.2.0.11")(&reading)
+		reading.Status.Value.Slots = map[string]pg.LSN{stored.SiteSlot: 1}
+		c.change(&reading)
+		health := reading.Health()
+		codes, _ := warn.Split(health.Warnings)
+		require.Equal(t, c.codes, strings.Join(codes, " "), name)
+		require.Equal(t, c.healthy, health.Healthy, name)
+		require.Equal(t, 1, health.Tolerated, name)
 	}
 }

@@ -11,8 +11,11 @@ import (
 // upgrade or a reboot. The health counts it as lost already. Elections and the quorum do not.
 
 // StartProblem returns the startup check that a node reports as failed, or "".
-func StartProblem(info stored.Member) string {
-	i := slices.Index(info.WarningCodes, string(warn.CannotStart))
+func StartProblem(info stored.Member) string { return warningOf(info, warn.CannotStart) }
+
+// warningOf returns the text of a node's first warning with a code, or "".
+func warningOf(info stored.Member, code warn.Code) string {
+	i := slices.Index(info.WarningCodes, string(code))
 	if i < 0 || i >= len(info.Warnings) {
 		return ""
 	}

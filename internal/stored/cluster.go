@@ -73,6 +73,7 @@ type Cluster struct {
 	// not act on it; see ShownSwitchover.
 	PatroniFailover record.Rec[string]
 	Demotion        record.Rec[Demotion]
+	FormerHistory   record.Rec[History] // see AllTerms
 	Generation      record.Rec[Generation]
 	Maintenance     Maintenance
 	// The cluster-wide configuration. ConfigErr is the error from decoding `config`. Nodes keep
@@ -220,6 +221,10 @@ func (c *parser) add(kv dcs.KV) error {
 		c.CertificatesErr = c.ignoreCorrupt(kv.Key, decodeInto(c.cache, &c.Certificates, kv))
 	case "demotion":
 		if err := decodeInto(c.cache, &c.Demotion, kv); err != nil {
+			c.Ignored = append(c.Ignored, withHint(c.Keys, kv.Key, err))
+		}
+	case formerHistory:
+		if err := decodeInto(c.cache, &c.FormerHistory, kv); err != nil {
 			c.Ignored = append(c.Ignored, withHint(c.Keys, kv.Key, err))
 		}
 	case "generation":

@@ -1,8 +1,10 @@
 package stored
 
 import (
+	"slices"
 	"time"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -53,3 +55,29 @@ type Demotion struct {
 
 // Asked reports whether the request is still pending.
 func (d Demotion) Asked() bool { return d.ID != "" && d.Refused == "" }
+
+// SiteSlot is the physical slot that each of two sites keeps for the other; see ha.Settings.Source.
+const SiteSlot = "pghad__site"
+
+// formerHistory is the name of the record that keeps the terms from before a demotion. It is only for
+// display: the protocol's history must start anew, because the other cluster continues the timelines.
+const formerHistory = "former_history"
+
+// keptFormerTerms limits that record, which must fit in a single-object store next to `history`.
+const keptFormerTerms = 100
+
+// AllTerms returns the terms from before the cluster's demotions, followed by its current history.
+func (c Cluster) AllTerms() History {
+	return slices.Concat(c.FormerHistory.Value, c.HistoryWithOutages())
+}
+
+// RetireHistory returns the operations that end the history at a demotion, and keep it for display.
+func (c Cluster) RetireHistory() []dcs.Op {
+	terms := c.AllTerms()
+	terms = terms[max(len(terms)-keptFormerTerms, 0):]
+	for i := range max(len(terms)-keptReports, 0) {
+		terms[i].Report = nil
+		terms[i].Outages = nil
+	}
+	return []dcs.Op{{Key: c.Keys.History()}, {Key: c.Keys.Prefix() + formerHistory, Value: Encode(terms)}}
+}

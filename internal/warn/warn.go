@@ -41,6 +41,9 @@ const (
 
 	SynchronousCommit Code = "synchronous_commit"
 	ReplacedBinaries  Code = "replaced_binaries"
+	OtherSite         Code = "other_site"
+	SiteIncomplete    Code = "site_incomplete"
+	BothSitesWrite    Code = "both_sites_write"
 )
 
 // These codes concern one node or one record.
@@ -80,6 +83,7 @@ func HealthCodes() []Code {
 		StrictOff, ConfigDiffers, Preserved, Stray, LogicalSlot, LogicalSlotsLost, ConsumersStalled,
 		Subscription, Archive, AtRisk, WitnessFull, Zones, Wraparound, ReplayLag, Unfit,
 		CannotStart, Store, StoreReadOnly, SynchronousCommit, ReplacedBinaries,
+		OtherSite, SiteIncomplete, BothSitesWrite,
 	}
 }
 

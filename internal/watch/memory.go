@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"reflect"
 	"slices"
 )
 
@@ -16,12 +17,14 @@ type Memory struct {
 	Agents []string `json:"agents"`
 	// Primary is the last reported primary. Its state is Open if it was last seen open, and has not
 	// been seen to stop or to be replaced since.
-	Primary Server `json:"primary"`
+	Primary Server  `json:"primary"`
+	Site    pairing `json:"site,omitzero"`
 }
 
 // restore continues from an earlier Watcher's memory.
 func (w *Watcher) restore(m Memory) {
 	w.memory = m
+	w.site = m.Site
 	w.known = m.Agents
 	w.reported = m.Primary
 	w.reported.State = Closed
@@ -41,7 +44,7 @@ func (w *Watcher) learn(listed []string) {
 
 // memorize updates the memory, and has it saved if it has changed.
 func (w *Watcher) memorize() {
-	next := Memory{Cluster: w.cluster, Agents: w.known, Primary: w.reported}
+	next := Memory{Cluster: w.cluster, Agents: w.known, Primary: w.reported, Site: w.site}
 	if next.Cluster == "" {
 		next.Cluster = w.memory.Cluster
 	}
@@ -49,8 +52,7 @@ func (w *Watcher) memorize() {
 	if w.steady {
 		next.Primary.State = Open
 	}
-	unchanged := next.Cluster == w.memory.Cluster && next.Primary == w.memory.Primary && slices.Equal(next.Agents, w.memory.Agents)
-	if unchanged {
+	if reflect.DeepEqual(next, w.memory) {
 		return
 	}
 	w.memory = next

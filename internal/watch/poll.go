@@ -59,12 +59,13 @@ func (w *Watcher) follow(ctx context.Context, base string, a *agent) {
 		}
 		w.update(func() {
 			if err == nil {
-				err = w.checkCluster(base, report.Cluster)
+				err = w.checkCluster(base, report)
 			}
 			a.report = report
 			a.err = err
 			if err == nil {
 				a.server = report.Server
+				a.cluster = report.Cluster
 			}
 		})
 		if err == nil {

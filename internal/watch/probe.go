@@ -73,9 +73,15 @@ const (
 func (w *Watcher) candidates() []string {
 	addresses := []string{w.reported.Address, w.View().Primary.Address}
 	for _, u := range slices.Sorted(maps.Keys(w.agents)) {
-		addresses = append(addresses, w.agents[u].server.Address)
+		if a := w.agents[u]; !w.isOtherSite(a.cluster) {
+			addresses = append(addresses, a.server.Address)
+		}
 	}
-	return slices.DeleteFunc(append(addresses, w.cfg.Servers...), func(address string) bool { return address == "" })
+	// Nothing fences the former primary site, and a login cannot tell which site a server belongs to.
+	if w.site.Other == "" {
+		addresses = append(addresses, w.cfg.Servers...)
+	}
+	return slices.DeleteFunc(addresses, func(address string) bool { return address == "" })
 }
 
 // findPrimary checks the given servers directly, and returns the primary according to the results so

@@ -47,7 +47,24 @@ type Report struct {
 	// store. It is zero if the node knows of no leader.
 	Primary Server   `json:"primary,omitzero"`
 	Agents  []string `json:"agents"` // the URLs of the running agents
+	Site    *Site    `json:"site,omitempty"`
 }
+
+// Site describes a cluster that is one of two sites, for clients and for the other site's agents.
+type Site struct {
+	Other       string   `json:"other"` // the name of the other site's cluster
+	OtherAgents []string `json:"other_agents"`
+	Standby     bool     `json:"standby"`
+	// Since is when the cluster was created or last promoted. It is zero in a standby cluster.
+	Since    time.Time `json:"since,omitzero"`
+	Hosts    []string  `json:"hosts"` // of the running database servers
+	Archives bool      `json:"archives"`
+	// RevokedBefore holds, for each node, the issue time from which its certificates are valid.
+	RevokedBefore map[string]time.Time `json:"revoked_before,omitempty"`
+}
+
+// IsOpenPrimary reports whether the report is from a primary that accepts clients.
+func (r Report) IsOpenPrimary() bool { return r.Role == RolePrimary && r.State == Open }
 
 // uninformed reports whether the agent has learned nothing yet, as when it has started without a store.
 // Its state is then Closed, whatever the server does.

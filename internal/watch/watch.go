@@ -10,6 +10,9 @@
 // last reported primary, and only if an agent vouches for that server, or if the server has not been
 // seen to stop since it was open. The view is then marked as unverified.
 //
+// If the cluster is one of two sites, the Watcher polls the agents of both, and uses the reports of the
+// site that was promoted last.
+//
 // The view is advisory. Fencing on the servers, not this package, prevents writes to a former
 // primary. The package imports only the standard library, because applications link it.
 package watch
@@ -77,6 +80,19 @@ func URLs(hosts []string, encrypted bool) []string {
 	return urls
 }
 
+// URLsLike returns the URLs of the agents on other hosts that have the scheme and port of the given one.
+func URLsLike(agent string, hosts []string) []string {
+	urls := []string{}
+	u, err := url.Parse(agent)
+	if err != nil || u.Port() == "" {
+		return urls
+	}
+	for _, host := range hosts {
+		urls = append(urls, u.Scheme+"://"+net.JoinHostPort(host, u.Port()))
+	}
+	return urls
+}
+
 // View is a snapshot of the cluster. The caller must not modify it.
 type View struct {
 	// Primary is the current primary. While there is none, it is the last known one, with the state
@@ -127,7 +143,8 @@ type Watcher struct {
 
 	mu       sync.Mutex        // guards the fields below and all agents; never held while blocking
 	agents   map[string]*agent // by URL
-	cluster  string            // the cluster name in the first report
+	cluster  string            // the cluster name in the first report, until chooseSite changes it
+	site     pairing           // what that cluster has reported about its two sites
 	reported Server            // the primary according to the best report so far
 	draining bool              // the primary's last own report was Draining, and it is not probed yet
 	steady   bool              // the reported primary was open, and has not been seen to stop or to be replaced
@@ -142,8 +159,11 @@ type Watcher struct {
 type agent struct {
 	stop   context.CancelFunc
 	report Report // valid if err is nil
-	server Server // from the last valid report
 	err    error
+
+	// These are from the last valid report.
+	server  Server
+	cluster string
 }
 
 // Start validates cfg and starts polling in the background. The caller must call Close.
@@ -240,10 +260,12 @@ func (w *Watcher) update(change func()) {
 	}
 	change()
 	reports, err := w.reports()
-	w.discover(reports)
 	if len(reports) == 0 && err == nil {
 		err = errNoResponse
 	}
+	w.chooseSite(reports)
+	w.discover(reports)
+	reports = slices.DeleteFunc(reports, func(r Report) bool { return w.isOtherSite(r.Cluster) })
 	old := w.View()
 	next := View{Primary: w.primary(reports), Epoch: old.Epoch, Err: err}
 	next.Unverified = w.isUnverified(next.Primary)
@@ -272,16 +294,22 @@ func (w *Watcher) update(change func()) {
 	close(outdated)
 }
 
-// checkCluster verifies that a report is from the cluster that the Watcher follows. The first report
-// determines that cluster. However, a remembered address may have been given to another cluster, and
-// only a configured agent can overrule the memory.
-func (w *Watcher) checkCluster(base, name string) error {
+// checkCluster verifies that a report is from the cluster that the Watcher follows, or from its other
+// site. The first report determines that cluster. However, a remembered address may have been given to
+// another cluster, and only a configured agent can overrule the memory.
+func (w *Watcher) checkCluster(base string, r Report) error {
+	name := r.Cluster
+	// After a restart, the former primary site may be the first to respond.
+	isRememberedPair := name == w.site.Other && (r.names(w.memory.Cluster) || r.lacksRecords())
+	if w.cluster == "" && isRememberedPair {
+		w.cluster = w.memory.Cluster
+	}
 	expected := w.cluster
 	if expected == "" && !slices.Contains(w.cfg.URLs, base) {
 		expected = w.memory.Cluster
 	}
 	switch {
-	case name == "":
+	case name == "", w.cluster != "" && name == w.site.Other:
 		return nil
 	case expected != "" && name != expected:
 		return fmt.Errorf("the agent belongs to cluster %q, not %q", name, expected)
@@ -317,6 +345,9 @@ func (w *Watcher) discover(reports []Report) {
 	var listed []string
 	for _, r := range reports {
 		listed = append(listed, r.Agents...)
+		if r.Site != nil {
+			listed = append(listed, r.Site.OtherAgents...)
+		}
 	}
 	if len(listed) > 0 {
 		w.learn(listed)
@@ -344,8 +375,10 @@ func (w *Watcher) discover(reports []Report) {
 // primary determines the primary and its state from the reports.
 func (w *Watcher) primary(reports []Report) Server {
 	best := w.adoptBest(reports)
-	// The remembered primary may have been replaced meanwhile, so the agents get their say first.
-	w.starting = w.starting && best.Address == "" && w.awaitsFirstPoll()
+	// The remembered primary may have been replaced meanwhile, and the other site may have been promoted,
+	// so the agents get their say first.
+	undecided := best.Address == "" || w.awaitsOtherSite()
+	w.starting = w.starting && undecided && w.awaitsFirstPoll()
 	if w.starting && w.reported.Address != "" {
 		return Server{State: Closed}
 	}

@@ -139,7 +139,12 @@ func (v View) permanentSlots() []pg.Slot {
 	for i := range all {
 		all[i].Advance = 0
 		all[i].Absent = all[i].Logical() && !primary
-		if !primary && leader.Term == v.Records.Failover.Value.ID {
+		switch {
+		// The other site is the source, so it has this WAL. The slot exists nevertheless, in order to
+		// retain all WAL from the moment of a promotion.
+		case all[i].Name == stored.SiteSlot && v.Records.Follows():
+			all[i].Advance = v.Server.Replayed
+		case !primary && leader.Term == v.Records.Failover.Value.ID:
 			all[i].Advance = leader.Slots[all[i].Name]
 		}
 	}

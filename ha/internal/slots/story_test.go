@@ -139,3 +139,18 @@ func (s *story) step() string {
 	}
 	return output.String()
 }
+
+// TestSiteSlot verifies that the slot for the other site retains WAL only from a promotion on.
+func TestSiteSlot(t *testing.T) {
+	t.Parallel()
+	view := slots.View{
+		Name:   "a",
+		Wanted: []pg.Slot{{Name: stored.SiteSlot}, {Name: "backup"}},
+		Server: pg.Status{Health: pg.HealthAlive, Role: pg.RoleStandby, Replayed: 900},
+	}
+	view.Records.Status.Value.Slots = map[string]pg.LSN{stored.SiteSlot: 100, "backup": 200}
+	view.Records.Quorum.Value.Standby = &stored.Standby{}
+	require.Equal(t, []pg.Slot{{Name: stored.SiteSlot, Advance: 900}, {Name: "backup", Advance: 200}}, new(slots.State).Step(view).Slots)
+	view.Records.Quorum.Value.Standby = nil
+	require.Equal(t, []pg.Slot{{Name: stored.SiteSlot, Advance: 100}, {Name: "backup", Advance: 200}}, new(slots.State).Step(view).Slots)
+}

@@ -96,7 +96,7 @@ error, 3 failed or unreachable, 4 outcome unknown, 5 a dry run found differences
 		a.promoteCluster(), a.demoteCluster(), a.rebuildRecords(), a.remove(),
 		a.upgrade(), a.restore(), a.openCopy(), a.forget(), a.store(), a.maintenance(),
 		a.dsn(), a.psql(), a.pgbouncer(),
-		a.migrate(), a.initCluster(), a.join(), a.bundle(), a.readdress(), a.rotate(), a.reset(),
+		a.migrate(), a.initCluster(), a.join(), a.bundle(), a.readdress(), a.rotate(), a.site(), a.reset(),
 		a.proxy(), a.leave(), a.handover(), a.checkHost(),
 		patronictlAlias(a.maintenanceEnable(), "pause"),
 		patronictlAlias(a.maintenanceDisable(), "resume"),

@@ -11,7 +11,7 @@ var groups = []struct {
 	id, title string
 	commands  []string
 }{
-	{"begin", "Create or end a cluster:", []string{"init", "join", "bundle", "reset", "leave"}},
+	{"begin", "Create or end a cluster:", []string{"init", "join", "bundle", "site", "reset", "leave"}},
 	{"look", "Inspect a cluster:", []string{"list", "topology", "why", "wait", "history", "report"}},
 	{"connect", "Connect to a cluster:", []string{"dsn", "proxy", "pgbouncer", "psql"}},
 	{"work", "Operate a cluster:", []string{"edit-config", "maintenance", "pause", "readdress", "reinit", "reload", "restart", "resume", "rotate", "switchover", "upgrade"}},

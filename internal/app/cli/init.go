@@ -62,7 +62,7 @@ type initFlags struct {
 	placeFlags
 	existingFlags
 	fromBackupFlags
-	settings                          string
+	settings, fromSite                string
 	credentials                       setup.Credentials // the paths of the files
 	locale                            string
 	cluster, store, database, bundles string
@@ -77,7 +77,7 @@ func (a *app) initCluster() *cobra.Command {
 	flags := initFlags{storeFiles: map[string]*string{}}
 	cmd := &cobra.Command{
 		Use:   "init",
-		Short: "Create a cluster: empty, from the server on this host, or from a backup",
+		Short: "Create a cluster: empty, from a server or a backup, or as a second site",
 		Long: `init generates everything that a new cluster needs: a certificate authority (CA), a
 certificate for each node, passwords, and a configuration file. It starts this node
 and writes a join bundle, NODE.bundle, for each other node. Copy each bundle to its
@@ -107,6 +107,10 @@ from --settings, and the other settings from the backup. init shows the access r
 age and the settings that it cannot restore, and prompts. Subscriptions are disabled. The
 output is also written to restore.log in the state directory.
 
+With --from-site, the cluster is a second site of the one in which pghad site add has
+written the file, and gets its settings. --settings replaces any of them, and --clients
+adds access rules. init does not wait for the nodes to clone the data.
+
 With only two database servers, add a small third host with --witness. It stores only
 WAL and needs no PostgreSQL. With --zones, every commit is stored in two zones, and a
 cluster in three zones survives the loss of any one.
@@ -120,6 +124,7 @@ To start over after a mistake, run pghad reset.`,
 			"  sudo pghad init --existing --ssh --cluster orders --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
 			"  sudo pghad init --from-backup --settings backup.yaml --old-cluster-gone --ssh --cluster orders \\\n" +
 			"      --nodes n1=10.0.0.11,n2=10.0.0.12,n3=10.0.0.13\n" +
+			"  sudo pghad init --from-site orders-west.site --ssh --nodes w1=10.2.0.11,w2=10.2.0.12,w3=10.2.0.13\n" +
 			"  sudo pghad init --cluster orders --nodes db1=10.0.0.11,db2=10.1.0.11 --witness w=10.2.0.11 \\\n" +
 			"      --zones db1=east,db2=west,w=third",
 		Args: cobra.NoArgs,
@@ -156,8 +161,13 @@ To start over after a mistake, run pghad reset.`,
 	cmd.MarkFlagsRequiredTogether("ca-cert", "ca-key")
 	flags.addExisting(cmd)
 	flags.addFromBackup(cmd)
+	set.StringVar(&flags.fromSite, "from-site", "", "create a second site from this `FILE`, which pghad site add has written")
+	for _, other := range []string{"existing", "from-backup", "database", "locale", "replication-password"} {
+		cmd.MarkFlagsMutuallyExclusive("from-site", other)
+	}
 	if !a.terminal() {
-		requireFlags(cmd, "cluster", "nodes")
+		requireFlags(cmd, "nodes")
+		cmd.MarkFlagsOneRequired("cluster", "from-site")
 	}
 	return a.changes(cmd, func(ctx context.Context, _ []string) (*initResult, error) { return a.runInit(ctx, flags) })
 }
@@ -247,6 +257,13 @@ func (a *app) runInit(ctx context.Context, flags initFlags) (*initResult, error)
 	if err != nil {
 		return nil, err
 	}
+	site, err := readNewSite(flags.fromSite)
+	if err != nil {
+		return nil, err
+	}
+	if site != nil {
+		flags.cluster = cmp.Or(flags.cluster, site.New.Cluster)
+	}
 	cluster, err := a.plan(ctx, flags)
 	if err != nil {
 		return nil, err
@@ -257,6 +274,12 @@ func (a *app) runInit(ctx context.Context, flags initFlags) (*initResult, error)
 	}
 	if backup != nil {
 		options.Source = backup
+	}
+	if site != nil {
+		options.Site = site
+		if err := site.Adopt(&cluster); err != nil {
+			return nil, task.Usage(err)
+		}
 	}
 	self, err := cluster.Self()
 	if err != nil { // On the witness's host, a.place would ask for PostgreSQL.

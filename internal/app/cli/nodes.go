@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -50,10 +51,11 @@ func (a *app) reinit() *cobra.Command {
 	var (
 		flags   nodeFlags
 		options nodeadmin.ReinitOptions
+		all     bool
 	)
 	cmd := &cobra.Command{
-		Use:   "reinit NODE",
-		Short: "Re-clone a replica",
+		Use:   "reinit {NODE | --all}",
+		Short: "Re-clone a replica, or a whole standby cluster",
 		Long: `reinit replaces the data directory of a replica with a new clone, and shows the
 progress. It asks for confirmation first. The node refuses if its data is needed, that
 is, if fewer nodes would have the acknowledged commits than the replication mode
@@ -66,17 +68,40 @@ reinit asks again.
 A replica keeps its old data until the clone is complete, so it needs room for both. A
 witness discards its WAL and receives it again.
 
+With --all, a standby cluster clones its source cluster again, as it must after a major
+upgrade there. Run it on a database server. Every node retains its old data.
+
 If --timeout expires or you press Ctrl-C, the clone continues; see pghad list.`,
-		Example: "  pghad reinit orders-3",
+		Example: "  pghad reinit orders-3\n  sudo pghad reinit --all",
 	}
 	flags.addCommon(cmd)
 	cmd.Flags().BoolVar(&options.FromLeader, "from-leader", false, "clone from the primary, even if another node has the clonefrom tag")
 	cmd.Flags().BoolVar(&options.WithoutCopy, "without-copy", false, "discard preserved data if there is no room to keep it after the clone")
+	cmd.Flags().BoolVar(&all, "all", false, "re-clone all nodes of a standby cluster from its source cluster")
+	cmd.MarkFlagsMutuallyExclusive("all", "from-leader")
+	cmd.MarkFlagsMutuallyExclusive("all", "without-copy")
 	return a.changes(cmd, func(ctx context.Context, names []string) (*nodeadmin.Result, error) {
+		if all {
+			return a.reinitAll(ctx, flags, names)
+		}
 		options.Unattended = flags.yes
 		return a.onNodes(ctx, flags, true, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
 			return agents.Reinit(ctx, names, options)
 		})
+	})
+}
+
+func (a *app) reinitAll(ctx context.Context, flags nodeFlags, names []string) (*nodeadmin.Result, error) {
+	if len(names) > 0 {
+		return nil, task.Usage(errors.New("specify either a node or --all"))
+	}
+	return a.onNodes(ctx, flags, true, func(ctx context.Context, agents *nodeadmin.Agents) (*nodeadmin.Result, error) {
+		c, o, err := a.openOperations(ctx, flags.clientFlags)
+		if err != nil {
+			return nil, err
+		}
+		defer c.close()
+		return agents.ReinitAll(ctx, o)
 	})
 }
 

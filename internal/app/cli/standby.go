@@ -37,16 +37,16 @@ replicating from the source cluster, and its nodes elect the running node with t
 WAL as the primary. If an unavailable node may hold more WAL than the running nodes, the
 command refuses unless --allow-data-loss is given.
 
-The source cluster is not contacted, and nothing stops it from accepting writes. Make
-sure that no client writes to it anymore, or turn it into a standby cluster of this one
-with pghad demote-cluster.
+Nothing stops the source cluster from accepting writes, so first run pghad demote-cluster
+there if you can. A second site refuses while the other site responds and has not been
+demoted, unless --allow-data-loss is given.
 
 Exit codes: 0 the cluster has a primary, 1 refused, 2 usage or configuration error,
 3 failed or unreachable, 4 outcome unknown.`,
 		Args: cobra.NoArgs,
 	}
 	flags.add(cmd, "a primary")
-	cmd.Flags().BoolVar(&flags.AllowLoss, "allow-data-loss", false, "accept the loss of WAL that only unavailable nodes have received")
+	cmd.Flags().BoolVar(&flags.AllowLoss, "allow-data-loss", false, "accept the loss of WAL that only unavailable nodes or the other site have")
 	return a.changes(cmd, func(ctx context.Context, _ []string) (*roles.PromotionResult, error) {
 		return a.runPromoteCluster(ctx, flags)
 	})
@@ -68,6 +68,11 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) (*roles
 		if err != nil {
 			return nil, c.words(ctx, err)
 		}
+		if now.Follows() && !flags.AllowLoss {
+			if err := roles.CheckOtherSite(ctx, c.cfg, now); err != nil {
+				return nil, err
+			}
+		}
 		return roles.PromoteCluster(ctx, a.session(c, flags.yes), o, now, flags.ClusterOptions)
 	})
 }
@@ -81,7 +86,8 @@ func (a *app) demoteCluster() *cobra.Command {
 		Use:   "demote-cluster",
 		Short: "Turn a cluster into a standby cluster that replicates from another",
 		Long: `demote-cluster stops the primary and makes the cluster replicate from the source cluster
-given by --hosts or standby_cluster.hosts. The cluster becomes read-only.
+given by --hosts or standby_cluster.hosts, which is the other site if there is one. The
+cluster becomes read-only.
 
 If the source cluster is currently a standby cluster of this one, no data is lost: the
 primary sends it all WAL before stopping. If that fails, the primary keeps running, and
@@ -93,7 +99,7 @@ The value of --hosts is written first, and remains even if the demotion is refus
 
 Exit codes: 0 the cluster is a standby cluster, 1 refused, 2 usage or configuration
 error, 3 failed or unreachable, 4 outcome unknown.`,
-		Example: "  pghad demote-cluster --hosts 10.2.0.11,10.2.0.12",
+		Example: "  pghad demote-cluster\n  pghad demote-cluster --hosts 10.2.0.11,10.2.0.12",
 		Args:    cobra.NoArgs,
 	}
 	flags.add(cmd, "the demotion")

@@ -104,7 +104,7 @@ func checkState(health clusterstate.Health, state string) error {
 		}
 	}
 	if state == waitHealthy && !health.Healthy {
-		return errors.New("the cluster cannot survive the loss of a host: " + warningTexts(health.Warnings))
+		return errors.New("the cluster is degraded: " + warningTexts(health.Warnings))
 	}
 	return nil
 }

@@ -81,7 +81,8 @@ func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 	for _, g := range records.Generation.Value.Chain() {
 		replacements[g.Term] = g.Cause
 	}
-	for i, t := range records.HistoryWithOutages() {
+	terms := records.AllTerms()
+	for i, t := range terms {
 		term := HistoryTerm{
 			ID: t.ID, Since: t.At, Primary: t.Primary, Timeline: t.Timeline, Parent: t.Parent, SwitchLSN: t.SwitchAt,
 			Cause: string(t.Cause), Loss: buildLoss(t.Loss), Report: inspect.Report(t.Report),
@@ -91,7 +92,7 @@ func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 			term.Outages = append(term.Outages, HistoryOutage{From: o.From, To: o.To, Seconds: o.To.Sub(o.From).Seconds(), Reason: o.Why})
 		}
 		if t.Cause == stored.CauseFailover || t.Cause == stored.CauseOperator {
-			term.Unprotected = !t.Protected && (i == 0 || records.History.Value[i-1].Primary != t.Primary)
+			term.Unprotected = !t.Protected && (i == 0 || terms[i-1].Primary != t.Primary)
 		}
 		if t.Cause == stored.CauseReplaced {
 			cause := replacements[t.ID]
@@ -100,7 +101,7 @@ func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 			// proves an upgrade, because a restore always starts a later one.
 			if cause != record.GenerationUpgraded && (cause != "" || t.Timeline > 1) {
 				term.Loss = &HistoryLoss{
-					Of:        records.History.Value[max(i-1, 0)].Primary,
+					Of:        terms[max(i-1, 0)].Primary,
 					Unknown:   true,
 					Missing:   []string{},
 					Discarded: true,

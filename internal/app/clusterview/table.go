@@ -172,10 +172,12 @@ func writesLine(v clusterstate.Verdict, unverified bool) string {
 }
 
 func healthLine(h clusterstate.Health) string {
-	switch h.Tolerated {
-	case 0:
+	switch {
+	case h.Tolerated == 0:
 		return "degraded: the loss of one host can stop writes"
-	case 1:
+	case !h.Healthy:
+		return "degraded: see the warnings"
+	case h.Tolerated == 1:
 		return "healthy: survives the loss of any one host"
 	}
 	return fmt.Sprintf("healthy: survives the loss of any %d hosts", h.Tolerated)

@@ -297,12 +297,16 @@ func (l *loader) checkBootstrap() {
 // bootstrap_from.
 var forRestore = []string{"backup.command", "backup.restore_command"}
 
+// describesSource lists the initdb keys that pghad dsn and pghad bundle use in a standby cluster.
+var describesSource = []string{"initdb.database", "initdb.owner", "initdb.password_file", "initdb.locale"}
+
 // rejectUnusedSection checks the configuration section of a bootstrap method that is not selected.
 // If any key in the section differs from its default, rejectUnusedSection records a problem for the
 // first such key and returns true.
 func (l *loader) rejectUnusedSection(origin string) bool {
 	for _, key := range l.keys {
-		if !strings.HasPrefix(key.Name, origin+".") || slices.Contains(forRestore, key.Name) {
+		isUsed := slices.Contains(forRestore, key.Name) || l.config.BootstrapFrom == FromStandby && slices.Contains(describesSource, key.Name)
+		if !strings.HasPrefix(key.Name, origin+".") || isUsed {
 			continue
 		}
 		shown, isSet := l.config.show(key)

@@ -334,7 +334,7 @@ func TestEachKeySetsOneField(t *testing.T) {
 		"postgres.analyze_after_promotion": "false", "postgres.restart_after_update": "false", "postgres.protect_commits": "false", "postgres.rejoin.then": "hold", "postgres.clone_command": "/copy,{dir}", "tags.replicatefrom": "zz", "postgres.slots": "{z: physical}", "standby_cluster.hosts": "zz:9", "standby_cluster.slot": "z", "api.allow": "10.0.0.0/8", "api.allow_changes": "10.0.0.5",
 	}
 	// Skip the keys that have restricted values or affect other fields. Other tests cover them.
-	skip := regexp.MustCompile(`^((backup|witness)\..*|initdb\.(owner|password_file)|dcs\.(type|chroot|acl|username|password|password_file|kubeconfig|register_service|bucket|table|region)|dcs\.(tls|embedded)\..*|postgres\.replication\.(password_file|ssl[a-z]*)|postgres\.commands\.(start|stop|status)|postgres\.(data|state)_dir|api\.(username|password|password_file)|api\.tls\..*)$`)
+	skip := regexp.MustCompile(`^(standby_cluster\.name|(backup|witness)\..*|initdb\.(owner|password_file)|dcs\.(type|chroot|acl|username|password|password_file|kubeconfig|register_service|bucket|table|region)|dcs\.(tls|embedded)\..*|postgres\.replication\.(password_file|ssl[a-z]*)|postgres\.commands\.(start|stop|status)|postgres\.(data|state)_dir|api\.(username|password|password_file)|api\.tls\..*)$`)
 	plain := load(t, minimal)
 	for _, key := range config.Keys() {
 		if skip.MatchString(key.Name) {

@@ -418,3 +418,15 @@ func (r *Record) shown() map[string]string {
 	}
 	return shown
 }
+
+// WithStored is like WithRecord for a record as it is stored, which may be empty.
+func (c *Config) WithStored(stored record.Config) (*Config, error) {
+	if len(stored.Values) == 0 {
+		return c, nil
+	}
+	decoded, err := DecodeRecord(stored)
+	if err != nil {
+		return nil, err
+	}
+	return c.WithRecord(decoded)
+}

@@ -17,7 +17,8 @@ dcs.kubeconfig dcs.bucket dcs.table dcs.region dcs.chroot dcs.username dcs.tls.s
 postgres.extra_socket_dirs postgres.listen postgres.connect_address postgres.os_user postgres.superuser postgres.database
 postgres.replication.user postgres.replication.sslrootcert postgres.replication.sslcert postgres.replication.sslkey
 postgres.ident postgres.log postgres.monitor_user postgres.slots guard.program guard.watchdog
-api.listen api.advertise api.allow api.allow_changes api.username tags.replicatefrom tags.free standby_cluster.hosts standby_cluster.slot`)
+api.listen api.advertise api.allow api.allow_changes api.username tags.replicatefrom tags.free
+standby_cluster.name standby_cluster.hosts standby_cluster.slot`)
 
 // isPublic reports whether every value of the key is safe to show.
 func (k Key) isPublic() bool {

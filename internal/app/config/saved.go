@@ -59,6 +59,7 @@ func (c *Config) Saved() Saved {
 // their names with a final dot.
 var siteKeys = []string{
 	"dcs.", "namespace.", "trusted_network.", "api.allow.", "postgres.extra_socket_dirs.", "postgres.replication.limit_by_hba.",
+	"standby_cluster.",
 }
 
 // Restorable reports whether a new cluster may take the setting from a backup.

@@ -18,7 +18,7 @@ func watchBinaries(ctx context.Context, start startConfig, node *ha.Node, end fu
 	}
 	inUse := preflight.BinariesInUse(start.Config, start.binDir)
 	for timectx.AwaitTick(ctx, storePollInterval) == nil {
-		if records := node.Status().Records; records != nil && inUse.MustChange(*records) {
+		if records := node.Status().Records; records != nil && inUse.MustChange(ctx, *records) {
 			logger.InfoContext(ctx, "restarting the node with the binaries of the cluster's PostgreSQL version")
 			end(replace.ErrReplaced)
 			return

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +33,9 @@ func publishedSettings(cfg *config.Config) map[string]string {
 	settings[clusterstate.SettingStrict] = strconv.FormatBool(cfg.Strict)
 	if cfg.DCS.Type == config.StoreEmbedded {
 		settings[clusterstate.SettingEmbedded] = "true"
+	}
+	if other := cfg.StandbyCluster; other.Name != "" {
+		settings[clusterstate.SettingSite] = strings.Join(append([]string{other.Name}, hostsOf(other.Servers())...), " ")
 	}
 	return settings
 }

@@ -247,6 +247,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 	changes.host = at.Host
 	certificates := preflight.NewCertificateCheck(changes.current.Load, at, start.binDir, logger)
 	watched := newWatched(start, changes, controller, certificates, a)
+	watched.site = &siteWatch{settings: changes, peers: peerAPI}
 	defer watched.nextStart.Close()
 	warnings := watchWarnings(watched, logger)
 	warmer := newWarmer(changes, server, logger)
@@ -293,7 +294,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		withExplain(cfg.Namespace, cluster),
 		opts.Extensions.addRoutes,
 		run.AddRoutes,
-		withServerRoutes(ctx, warmer, hasData),
+		withServerRoutes(ctx, warmer, changes.current.Load, hasData),
 		watched.heartbeats.observe,
 	)
 	if err != nil {
@@ -304,7 +305,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 		"api", cmp.Or(peerAPI.address(), "none"))
 	changes.hooks = hooks
 	loopbacks := &loopbackWatch{cfg: cfg, at: at, store: store, logger: logger}
-	revocations := &revocationWatch{settings: changes, status: node.Status, store: store, logger: logger}
+	revocations := &revocationWatch{settings: changes, status: node.Status, store: store, site: watched.site, logger: logger}
 	if hasData {
 		revocations.server = server.Connect
 	}

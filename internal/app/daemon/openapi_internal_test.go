@@ -17,7 +17,7 @@ func TestOpenAPIHasTheAgentsRoutes(t *testing.T) {
 	t.Parallel()
 	var cfg api.HandlerConfig
 	require.NoError(t, new(replace.Run).AddRoutes(&cfg))
-	require.NoError(t, withServerRoutes(t.Context(), nil, true)(&cfg))
+	require.NoError(t, withServerRoutes(t.Context(), nil, nil, true)(&cfg))
 	var file struct {
 		Paths map[string]map[string]struct {
 			Tags []string `json:"tags"`

@@ -43,6 +43,7 @@ type revocationWatch struct {
 	status   func() ha.NodeStatus
 	store    dcs.Store
 	server   client.Server // nil on a witness
+	site     *siteWatch
 	logger   *slog.Logger
 
 	revoked    certs.Revocations // the content of the file
@@ -51,6 +52,10 @@ type revocationWatch struct {
 	checkUntil time.Time // the end of the searches for sessions, or zero after the last one
 	checkedAt  time.Time
 	problem    string // the last error that was logged
+
+	loaded       *config.Config // as of the last call of noteRemovedSites
+	trustedSites []string       // the clusters whose CAs the node trusts
+	removedSites []string       // those whose CAs it has stopped trusting
 }
 
 // run follows the records until ctx is canceled.
@@ -73,10 +78,12 @@ func (w *revocationWatch) step(ctx context.Context, status ha.NodeStatus) error 
 	cfg := w.settings.current.Load()
 	now := *status.Records
 	// The time is that of the records, because a removed node may have rejoined since.
-	if next := clusterstate.Revocations(now, w.revoked, status.ReadAt); !sameTimes(next.Before, w.revoked.Before) {
+	next := clusterstate.Revocations(now, w.revoked, status.ReadAt).MergeSite(w.site.revocations())
+	if !sameTimes(next.Before, w.revoked.Before) {
 		w.revoked = next
 		w.mustSave = true
 	}
+	w.noteRemovedSites(cfg)
 	own := status.Settings.Config.Certificate
 	if setup.HasCAKey(cfg) != own.CAKey { // The operator has copied or deleted the key.
 		w.settings.inLoop(ctx, w.settings.updateCAKey)
@@ -86,6 +93,24 @@ func (w *revocationWatch) step(ctx context.Context, status ha.NodeStatus) error 
 		unusable = fmt.Errorf("other nodes reject this node: %w", certs.ErrRevoked)
 	}
 	return errors.Join(w.enforce(ctx, cfg, status), w.share(ctx, cfg, now), unusable)
+}
+
+// noteRemovedSites starts a search for the sessions of a site whose CA the node no longer trusts. Its
+// standby leader would otherwise keep streaming.
+func (w *revocationWatch) noteRemovedSites(cfg *config.Config) {
+	if cfg == w.loaded { // Every reload creates a new one.
+		return
+	}
+	w.loaded = cfg
+	trusted := setup.TrustedClusters(cfg)
+	if !slices.Contains(trusted, cfg.Cluster) { // The file is unreadable, or not from pghad init.
+		return
+	}
+	isTrusted := func(cluster string) bool { return slices.Contains(trusted, cluster) }
+	removed := slices.DeleteFunc(w.trustedSites, isTrusted)
+	w.mustReload = w.mustReload || len(removed) > 0
+	w.removedSites = append(slices.DeleteFunc(w.removedSites, isTrusted), removed...)
+	w.trustedSites = trusted
 }
 
 func sameTimes(a, b map[string]time.Time) bool { return maps.EqualFunc(a, b, time.Time.Equal) }
@@ -179,7 +204,9 @@ func (w *revocationWatch) terminateSessions(ctx context.Context, now stored.Clus
 	}
 	for _, row := range rows {
 		pid, subject, serial, from := row[0], row[1], row[2], row[3]
-		if !w.revoked.RevokesSession(subject, serial) || isFromOwner(ctx, now, w.revoked, subject, from) {
+		ofRemovedSite := slices.ContainsFunc(w.removedSites, func(cluster string) bool { return isOfCluster(subject, cluster) })
+		isRevoked := w.revoked.RevokesSession(subject, serial) && !isFromOwner(ctx, now, w.revoked, subject, from) && !w.site.isFromRunningNode(subject, from)
+		if !ofRemovedSite && !isRevoked {
 			continue
 		}
 		if _, err := w.server.Query(ctx, "", "SELECT pg_terminate_backend("+pid+")"); err != nil {

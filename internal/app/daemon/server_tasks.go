@@ -10,6 +10,8 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/clusterview"
+	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/preflight"
 	"github.com/pghad/pghad/internal/app/warm"
 	"github.com/pghad/pghad/internal/httpcommand"
 )
@@ -34,7 +36,7 @@ func newWarmer(changes *settings, server bootstrapController, logger *slog.Logge
 }
 
 // withServerRoutes adds the endpoints that query the local server.
-func withServerRoutes(lifetime context.Context, w *warm.Warmer, hasData bool) func(*api.HandlerConfig) error {
+func withServerRoutes(lifetime context.Context, w *warm.Warmer, current func() *config.Config, hasData bool) func(*api.HandlerConfig) error {
 	return func(cfg *api.HandlerConfig) error {
 		if !hasData {
 			return nil
@@ -42,6 +44,11 @@ func withServerRoutes(lifetime context.Context, w *warm.Warmer, hasData bool) fu
 		cfg.Routes = httpcommand.WithDefaults(cfg.Routes, map[string]http.Handler{
 			"GET " + clusterview.TransactionsPath: httpcommand.AgentRoute(lifetime, func(ctx context.Context, _ httpcommand.Request) (any, error) {
 				return clusterview.LongTransactions(ctx, w.Server)
+			}),
+			"GET " + preflight.BinariesPath: httpcommand.AgentRoute(lifetime, func(_ context.Context, r httpcommand.Request) (any, error) {
+				major, _ := strconv.Atoi(r.Query.Get("major")) // The default is any version.
+				_, err := preflight.BinariesOf(current(), major)
+				return struct{}{}, err
 			}),
 			"GET " + warm.Path: httpcommand.AgentRoute(lifetime, func(ctx context.Context, r httpcommand.Request) (any, error) {
 				page, _ := strconv.Atoi(r.Query.Get("page")) // The default is the first page.

@@ -120,6 +120,7 @@ type watched struct {
 	writes       *writeWatch // the same store, for the node
 	heartbeats   *heartbeatWatch
 	nextStart    *preflight.Watch
+	site         *siteWatch
 }
 
 func newWatched(start startConfig, changes *settings, controller nodeController, certificates *preflight.CertificateCheck, a *agent) *watched {
@@ -149,6 +150,7 @@ func watchWarnings(w *watched, logger *slog.Logger) *warningWatch {
 		warningSource{interval: often, fetch: watchPassword(current)},
 		warningSource{interval: preflight.WatchInterval, fetch: w.nextStart.Warnings},
 		warningSource{interval: inMemory, fetch: w.heartbeats.warnings},
+		warningSource{interval: siteInterval, fetch: w.site.warnings},
 		warningSource{interval: rarely, aboutStore: true, fetch: w.storeServers},
 		warningSource{interval: inMemory, aboutStore: true, fetch: func(context.Context) ([]pg.Warning, error) {
 			return w.writes.warnings(w.settings.status()), nil

@@ -64,7 +64,7 @@ func Remove(ctx context.Context, s *task.Session, o *admin.Operator, node string
 	reading.Store = clusterview.InspectEmbeddedStore(ctx, cfg, records)
 	place, stops := ownService(ctx, cfg, node)
 	_, running := records.Member(node)
-	if stops && running && !reading.Health().Healthy {
+	if stops && running && reading.Health().Tolerated == 0 {
 		return nil, task.Refused(fmt.Errorf("cannot remove %s while it is running, because the cluster cannot survive the loss of a host; see pghad list", node))
 	}
 	credentials := credentialsOf(cfg, records, node)

@@ -29,13 +29,13 @@ func TestBinariesToJoin(t *testing.T) {
 	found, err := binariesToJoin(load(t, dir), running(version))
 	require.NoError(t, err)
 	require.NotEmpty(t, found)
-	require.False(t, BinariesInUse(load(t, dir), found).MustChange(running(version)))
+	require.False(t, BinariesInUse(load(t, dir), found).MustChange(t.Context(), running(version)))
 	newer := Binaries{cfg: load(t, dir), dir: "/opt/newer/bin", major: 98}
-	require.True(t, newer.MustChange(running(version)))
-	require.False(t, newer.MustChange(stored.Cluster{}))
-	require.False(t, newer.MustChange(running(970000)), "a restart would not find that version either")
-	require.False(t, Binaries{cfg: own, major: 98}.MustChange(running(version)), "the directory is fixed")
-	require.False(t, Binaries{cfg: load(t, dir), dir: found}.MustChange(running(version)), "a restart would choose the same directory")
+	require.True(t, newer.MustChange(t.Context(), running(version)))
+	require.False(t, newer.MustChange(t.Context(), stored.Cluster{}))
+	require.False(t, newer.MustChange(t.Context(), running(970000)), "a restart would not find that version either")
+	require.False(t, (&Binaries{cfg: own, major: 98}).MustChange(t.Context(), running(version)), "the directory is fixed")
+	require.False(t, (&Binaries{cfg: load(t, dir), dir: found}).MustChange(t.Context(), running(version)), "a restart would choose the same directory")
 	_, err = binariesToJoin(load(t, dir), running(980000))
 	require.EqualError(t, err, "postgres.bin_dir: cluster orders runs PostgreSQL 98, which was not found on this host; "+
 		"install that version, or specify the directory of its binaries")
@@ -67,14 +67,14 @@ func TestBinariesToJoin(t *testing.T) {
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), []byte("97\n"), 0o600))
 	_, err = binariesToJoin(own, running(980000))
 	require.NoError(t, err)
-	require.False(t, newer.MustChange(running(version)))
+	require.False(t, newer.MustChange(t.Context(), running(version)))
 
 	ofData := BinariesInUse(load(t, dir), "")
 	require.NoError(t, os.Remove(filepath.Join(dir, "data", "PG_VERSION")))
-	require.True(t, ofData.MustChange(running(version)), "the cluster's version has changed during a re-clone")
+	require.True(t, ofData.MustChange(t.Context(), running(version)), "the cluster's version has changed during a re-clone")
 
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "data", "PG_VERSION"), fmt.Appendln(nil, version/10000), 0o600))
 	ofData = BinariesInUse(load(t, dir), "")
 	require.NoError(t, os.Remove(filepath.Join(dir, "data", "PG_VERSION")))
-	require.False(t, ofData.MustChange(running(version)), "a re-clone of the same version must not be interrupted")
+	require.False(t, ofData.MustChange(t.Context(), running(version)), "a re-clone of the same version must not be interrupted")
 }

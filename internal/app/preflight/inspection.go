@@ -119,6 +119,9 @@ func (in *inspection) cluster(ctx context.Context) (_ []config.Problem, err erro
 		return nil, err
 	}
 	in.stored, err = checkStore(ctx, in.cfg, in.store, in.occasion == forCommand || !runs)
+	if err == nil && dependsOnSource(in.cfg, in.stored.records) {
+		in.stored.binDir, _, err = binariesOfSource(ctx, in.cfg)
+	}
 	return in.stored.warnings, err
 }
 

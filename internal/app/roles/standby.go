@@ -9,10 +9,12 @@ import (
 
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/internal/app/config"
+	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/nodeadmin"
 	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/watch"
 )
 
 // ClusterOptions holds the arguments of PromoteCluster and DemoteCluster.
@@ -66,9 +68,12 @@ func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, bef
 	if err := o.PromoteCluster(ctx, req); err != nil {
 		return nil, s.Explain(ctx, err)
 	}
+	said := ""
 	now, err := o.AwaitPromotion(ctx, req, options.limit(s.Timing), func(p admin.FailoverProgress) {
-		if p.Phase != "" {
-			s.Sayf("election %d: voted: %s; missing: %s", p.Election, task.List(p.Voted), task.List(p.Missing))
+		line := fmt.Sprintf("election %d: voted: %s; missing: %s", p.Election, task.List(p.Voted), task.List(p.Missing))
+		if p.Phase != "" && line != said {
+			said = line
+			s.Sayf("%s", line)
 		}
 	})
 	if errors.Is(err, admin.ErrRefused) {
@@ -81,6 +86,28 @@ func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, bef
 		return result, task.Unknown(fmt.Errorf("the cluster was promoted but has no primary yet: %w; see pghad why", err))
 	}
 	return result, nil
+}
+
+// CheckOtherSite refuses a promotion while the other site responds and is not a standby cluster. Proxies
+// follow the site that was promoted last, so even a drill would divide the commits between the two.
+func CheckOtherSite(ctx context.Context, cfg *config.Config, now stored.Cluster) error {
+	other, hosts := clusterstate.OtherSite(now)
+	if other == "" {
+		return nil
+	}
+	agents, err := localnode.OpenClient(cfg)
+	if err != nil {
+		return err
+	}
+	defer agents.Close()
+	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request)
+	defer cancel()
+	report, err := localnode.AskOtherSite(ctx, agents, other, watch.URLsLike(now.Members[0].Value.APIURL, hosts))
+	if err != nil || report.Site != nil && (report.Site.Standby || report.Site.Other != cfg.Cluster) {
+		return nil //nolint:nilerr // A site that is down is the reason to have another.
+	}
+	return task.Refused(fmt.Errorf("site %s responds and has not been demoted; run pghad demote-cluster there, "+
+		"or use --allow-data-loss to give up the commits that this site lacks", other))
 }
 
 // DemotionResult is the output of demote-cluster -o json. The JSON format is stable.

@@ -32,6 +32,11 @@ type authority struct {
 // authorityName returns the common name of a cluster's CA. It must not change; see createdByInit.
 func authorityName(cluster string) string { return "cluster " + cluster }
 
+// isAuthorityOf reports whether init or rotate ca has created a CA for the named cluster.
+func isAuthorityOf(cert *x509.Certificate, cluster string) bool {
+	return certs.FromInit(cert) && cert.Subject.CommonName == authorityName(cluster)
+}
+
 // newAuthority creates a CA. For the predecessors, see certs.Predecessors.
 func newAuthority(cluster string, now time.Time, predecessors ...string) (authority, error) {
 	pair, err := certs.Pair{}.Issue(&x509.Certificate{
@@ -120,11 +125,12 @@ func readCertificate(text string) (*x509.Certificate, error) {
 }
 
 // splitAuthorities divides the trusted certificates into those that remain after a CA replacement
-// and those that it replaces. CAs that the user has added remain.
+// and those that it replaces. The other site's CAs, and those that the user has added, remain.
 func splitAuthorities(trusted string) (remaining, replaced string) {
 	var kept, dropped []byte
-	for i, cert := range readCertificates(trusted) {
-		if i > 0 && certs.FromInit(cert) {
+	all := readCertificates(trusted)
+	for i, cert := range all {
+		if i > 0 && certs.FromInit(cert) && cert.Subject.CommonName == all[0].Subject.CommonName {
 			dropped = append(dropped, certs.Encode(cert)...)
 		} else {
 			kept = append(kept, certs.Encode(cert)...)

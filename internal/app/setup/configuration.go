@@ -29,7 +29,7 @@ witness:
   enabled: true # this node stores only WAL and runs no PostgreSQL server
 {{- end}}
 {{- if .Bootstrap}}
-bootstrap: true # this node creates the cluster{{if not .Existing.Listen}} and the application database{{end}}, but only once
+bootstrap: true # this node creates the cluster{{if not (or .Existing.Listen (.Sets "bootstrap_from"))}} and the application database{{end}}, but only once
 {{- if and .SingleNode (not .Existing.Listen)}}
 single_node: true # the new cluster serves without a replica until one joins
 {{- end}}

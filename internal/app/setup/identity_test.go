@@ -32,7 +32,7 @@ func TestBundleIsNeverRevoked(t *testing.T) {
 	issuer := issuerOf(t, first(t))
 	var records stored.Cluster
 	records.Certificates.Value.RevokedBefore = map[string]time.Time{"n1": time.Now().Add(time.Hour)} // by a clock that is ahead
-	issuer.learnRevocations(records)
+	issuer.learn(records)
 	bundles, err := issuer.Bundles(t.Context(), issuer.Cluster.Nodes[:1], time.Now())
 	require.NoError(t, err)
 	revoked := certs.Revocations{Cluster: issuer.Cluster.Name, Before: records.Certificates.Value.RevokedBefore}

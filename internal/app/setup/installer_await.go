@@ -27,8 +27,8 @@ func (in *Installer) Records(ctx context.Context) (records stored.Cluster, _ err
 	return records, err
 }
 
-// awaitCluster waits until the cluster accepts writes, or reports which nodes have yet to join. It
-// does nothing unless systemd manages the node.
+// awaitCluster waits until the cluster accepts writes or is a standby cluster, or reports which nodes
+// have yet to join. It does nothing unless systemd manages the node.
 func (in *Installer) awaitCluster(ctx context.Context, timeout time.Duration, cluster Cluster, node string) error {
 	if !in.Place.Managed(ctx) {
 		return nil
@@ -38,15 +38,18 @@ func (in *Installer) awaitCluster(ctx context.Context, timeout time.Duration, cl
 	last := errors.New("the node has not reported yet")
 	for ctx.Err() == nil {
 		answered := false
+		state := "is accepting writes"
 		last = in.Inspect(ctx, func(cfg *config.Config, _ dcs.Store, records stored.Cluster) error {
 			answered = true
-			if verdict := clusterview.NewReading(cfg, records).Judge(); verdict.Code != clusterstate.Accepting {
+			if records.Follows() {
+				state = "is a standby cluster"
+			} else if verdict := clusterview.NewReading(cfg, records).Judge(); verdict.Code != clusterstate.Accepting {
 				return errors.New(verdict.Text)
 			}
 			return checkJoined(ctx, cfg, records)
 		})
 		if last == nil {
-			return in.Print(fmt.Sprintf("cluster %s is accepting writes; run pghad list to see its nodes\n", cluster.Name))
+			return in.Print(fmt.Sprintf("cluster %s %s; run pghad list to see its nodes\n", cluster.Name, state))
 		}
 		if silent := cluster.unreachableMembers(ctx, node); !answered && len(silent) > 0 {
 			return in.Print(fmt.Sprintf("cluster %s is waiting for %s to join\n", cluster.Name, strings.Join(silent, " and ")))

@@ -50,7 +50,7 @@ func (in *Installer) Bundle(ctx context.Context, node Node, placement Placement,
 	if ifAbsent && readErr != nil {
 		return nil, readErr
 	}
-	issuer.learnRevocations(records)
+	issuer.learn(records)
 	layout, err := placement.apply(&issuer.Cluster, node.Name, records, readErr)
 	if err != nil {
 		return nil, err

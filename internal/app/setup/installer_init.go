@@ -66,7 +66,7 @@ func (in *Installer) Init(ctx context.Context, cluster Cluster, self Node, optio
 	}
 	if in.SSH {
 		changed = changed || len(in.RemainingJoins(cluster, self)) > 0
-		return changed, in.joinOthers(ctx, cluster, self)
+		return changed, in.joinOthers(ctx, cluster, self, options.Site != nil)
 	}
 	others := cluster.others(self)
 	if err := in.Print(nextSteps(in.Place, in.joins(others, self.Name))); err != nil {
@@ -90,9 +90,14 @@ func (in *Installer) createFirstNode(ctx context.Context, cluster Cluster, self 
 	if err != nil {
 		return WithExitCode(err)
 	}
-	if options.Source == nil {
+	if options.Site != nil {
+		err = in.checkSource(ctx, options.Site)
+	}
+	switch {
+	case err != nil:
+	case options.Source == nil:
 		err = in.prepareEmptyCluster(ctx, cluster, self)
-	} else {
+	default:
 		err = in.loadSource(ctx, cluster, self, options.Source, options.firstNode(own))
 	}
 	if err != nil {
@@ -118,7 +123,8 @@ func (in *Installer) createFirstNode(ctx context.Context, cluster Cluster, self 
 	return nil
 }
 
-// prepareEmptyCluster writes the bundles, and prepares the first node to run initdb.
+// prepareEmptyCluster writes the bundles, and prepares the first node to run initdb, or to clone
+// the other site.
 func (in *Installer) prepareEmptyCluster(ctx context.Context, cluster Cluster, self Node) error {
 	removeBundles, err := in.WriteInitialBundles(ctx, cluster.others(self), nil)
 	if err != nil {
@@ -192,7 +198,7 @@ func (in *Installer) prepareFirstNode(ctx context.Context, member bool) error {
 }
 
 // joinOthers installs the remaining bundles. The cluster can become healthy only after the last one.
-func (in *Installer) joinOthers(ctx context.Context, cluster Cluster, self Node) error {
+func (in *Installer) joinOthers(ctx context.Context, cluster Cluster, self Node, clones bool) error {
 	var options []string
 	if in.Place.DataDir != "" {
 		options = append(options, "--data-dir", in.Place.DataDir)
@@ -203,7 +209,11 @@ func (in *Installer) joinOthers(ctx context.Context, cluster Cluster, self Node)
 	if err := in.InstallBundles(ctx, in.RemainingJoins(cluster, self, options...), nil); err != nil {
 		return err
 	}
-	if in.Place.Managed(ctx) { // Otherwise the operator has yet to start the nodes.
+	switch {
+	case !in.Place.Managed(ctx): // The operator has yet to start the nodes.
+	case clones: // That can take hours.
+		in.Sayf("the nodes of cluster %s are cloning the other site; to wait for them, run pghad wait", cluster.Name)
+	default:
 		if err := in.AwaitNodes(ctx, cluster.Nodes); err != nil {
 			return task.Failed(err)
 		}

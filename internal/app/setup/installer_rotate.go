@@ -48,13 +48,29 @@ func (in *Installer) Rotate(ctx context.Context, rounds ...Round) error {
 }
 
 func (in *Installer) rotate(ctx context.Context, round Round) error {
+	return in.distribute(ctx, "rotate "+round.String(), func(issuer *Issuer) ([]Bundle, string, error) {
+		bundles, next, err := in.issue(ctx, issuer, round)
+		changesSharedSecrets := round != RoundCertificates && (round != RoundPasswords || !issuer.records.Follows())
+		if other, _ := clusterstate.OtherSite(issuer.records); other != "" && changesSharedSecrets {
+			next = "Once all nodes have their bundles, " + updateOtherSite + ".\n" + next
+		}
+		if err != nil {
+			err = WithExitCode(err)
+		}
+		return bundles, next, err
+	})
+}
+
+// distribute writes the bundles that issue returns for all nodes, and installs them or prints the
+// commands that do so. It then prints the next step, which issue also returns.
+func (in *Installer) distribute(ctx context.Context, command string, issue func(*Issuer) (_ []Bundle, next string, _ error)) error {
 	issuer, err := OpenIssuer(in.Place)
 	if err != nil {
 		return WithExitCode(err)
 	}
 	refreshMembers(ctx, in.Place, &issuer.Cluster)
 	records := in.addRecordedNodes(ctx, &issuer.Cluster)
-	issuer.learnRevocations(records)
+	issuer.learn(records)
 	nodes := issuer.Cluster.Nodes
 	primary := cmp.Or(records.Leader.Holder, lastKnownPrimary(in.Place))
 	if at := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == primary }); at >= 0 {
@@ -75,9 +91,9 @@ func (in *Installer) rotate(ctx context.Context, round Round) error {
 			return task.Refused(fmt.Errorf("%w; repair it, or omit --ssh", err))
 		}
 	}
-	bundles, next, err := in.issue(ctx, issuer, round)
+	bundles, next, err := issue(issuer)
 	if err != nil {
-		return WithExitCode(err)
+		return err
 	}
 	if _, err := in.writeBundles(bundles); err != nil {
 		return err
@@ -86,10 +102,7 @@ func (in *Installer) rotate(ctx context.Context, round Round) error {
 	if !in.SSH {
 		err = in.Print("Install the bundles one node at a time, with the primary last. These commands also delete them:\n" + joins.String())
 	} else if err = in.InstallBundles(ctx, joins, awaitHealth); err == nil {
-		in.Sayf("rotate %s has finished on all nodes", round)
-		if round == RoundPasswords {
-			next = "Give the new passwords in " + in.Place.Dir() + " to the tools that use the API or the replication role."
-		}
+		in.Sayf("%s has finished on all nodes", command)
 	}
 	if next != "" {
 		err = cmp.Or(err, in.Print(next+"\n"))
@@ -113,6 +126,9 @@ func (in *Installer) issue(ctx context.Context, issuer *Issuer, round Round) (bu
 			in.Sayf("warning: witness %s is not responding; if it has the file replication-password, run pghad bundle %[1]s afterward and install that bundle too", witness)
 		}
 		next = "Install all bundles within ten minutes, because a node accepts the old API password only for that long."
+		if in.SSH {
+			next = "Give the new passwords in " + in.Place.Dir() + " to the tools that use the API or the replication role."
+		}
 	case RoundCA:
 		bundles, err = issuer.newCA(now)
 		next = "Then copy ca.crt from any node to all clients, and run sudo pghad rotate certificates on this host."

@@ -33,6 +33,7 @@ type Issuer struct {
 	// endorsement is the signature of the operator's CA, if init was given one.
 	endorsement string
 	revoked     certs.Revocations
+	records     stored.Cluster // empty if they are unknown
 }
 
 // OpenIssuer reads the files of the local node. On a host without the cluster description, it
@@ -124,8 +125,9 @@ func describe(cfg *config.Config) Cluster {
 	return c
 }
 
-// learnRevocations makes new certificates succeed those that the records revoke or show in use.
-func (i *Issuer) learnRevocations(records stored.Cluster) {
+// learn keeps the records, and makes new certificates succeed those that they revoke or show in use.
+func (i *Issuer) learn(records stored.Cluster) {
+	i.records = records
 	i.revoked = clusterstate.Revocations(records, i.revoked, time.Now())
 }
 
@@ -173,6 +175,9 @@ func (i *Issuer) signer() (authority, error) {
 	return signer.endorsedBy(i.endorsement), nil
 }
 
+// updateOtherSite is the step that follows a change of the CA or the passwords.
+const updateOtherSite = "run sudo pghad site export here, and sudo pghad site import at the other site"
+
 // Bundles returns a complete bundle with a new certificate for each of the given nodes of
 // i.Cluster. While the CA is being replaced, it first verifies that all running nodes trust the new
 // CA, because they would otherwise reject the certificates.
@@ -182,9 +187,15 @@ func (i *Issuer) Bundles(ctx context.Context, nodes []Node, now time.Time) ([]Bu
 		return nil, err
 	}
 	if i.replacingCA() {
-		if err := i.checkNodes(ctx, func(s server) bool { return s.trusts(signer.Cert) },
-			"the new CA is not trusted yet by %s; install the bundles from pghad rotate ca with pghad join"); err != nil {
+		trustsNewCA := func(s server) bool { return s.trusts(signer.Cert) }
+		if err := i.checkNodes(ctx, trustsNewCA, "the new CA is not trusted yet by %s; install the bundles from pghad rotate ca with pghad join"); err != nil {
 			return nil, err
+		}
+		other, hosts := clusterstate.OtherSite(i.records)
+		for _, host := range hosts {
+			if found, err := i.place.probe(ctx, endpointsOf(i.cfg, Node{Address: host}, false)[0]); err == nil && !trustsNewCA(found) {
+				return nil, fmt.Errorf("the new CA is not trusted yet by site %s; %s; %w", other, updateOtherSite, errNotReady)
+			}
 		}
 	}
 	return i.issue(signer, nodes, now)

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/pghad/pghad/internal/app/config"
-	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/durable"
 )
 
@@ -64,11 +63,8 @@ func createdByInit(cfg *config.Config) bool {
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return true // It may be that CA.
 		}
-		for _, cert := range readCertificates(string(text)) {
-			fromPghad := slices.Contains(cert.Subject.Organization, certs.Organization)
-			if fromPghad && cert.Subject.CommonName == authorityName(cfg.Cluster) {
-				return true
-			}
+		if own, _ := splitByCluster(string(text), cfg.Cluster); own != "" {
+			return true
 		}
 	}
 	return false

@@ -155,5 +155,6 @@ func (s server) hasLoaded(cert *x509.Certificate, authorities []*x509.Certificat
 	if !s.cert.Equal(cert) && !s.ownCertificate() {
 		return false
 	}
-	return len(s.trusted) == len(authorities) && s.trusts(authorities[0])
+	lacksOne := slices.ContainsFunc(authorities, func(ca *x509.Certificate) bool { return !s.trusts(ca) })
+	return len(s.trusted) == len(authorities) && !lacksOne
 }

@@ -23,6 +23,9 @@ func (o Options) digest(cluster Cluster) string {
 	if o.Source != nil {
 		source = o.Source.String()
 	}
+	if o.Site != nil {
+		source = o.Site.digest()
+	}
 	if source != "" || len(o.Settings) > 0 || o.Credentials != (Credentials{}) {
 		more, _ := json.Marshal([]any{source, o.Settings, o.Credentials}) // only strings
 		text = append(text, more...)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -29,7 +30,17 @@ func (i *Issuer) NewPasswords(ctx context.Context, now time.Time) (bundles []Bun
 	if i.cfg.Witness.Enabled && i.shared.Files[replicationPassword] == "" {
 		return nil, nil, fmt.Errorf("a witness must not learn the replication password; run this command on a database server; %w", errNotReady)
 	}
-	bundles = i.updates(map[string]string{replicationPassword: password(), apiPassword: password()}, now)
+	files := map[string]string{apiPassword: password()}
+	if !i.records.Follows() { // The roles of a standby cluster are those of its source.
+		files[replicationPassword] = password()
+	}
+	bundles, unknown = i.passwordUpdates(ctx, files, now)
+	return bundles, unknown, nil
+}
+
+// passwordUpdates is like updates, but withholds the files from the witnesses that must not have them.
+func (i *Issuer) passwordUpdates(ctx context.Context, files map[string]string, now time.Time) (bundles []Bundle, unknown []string) {
+	bundles = i.updates(files, now)
 	for at, node := range i.Cluster.Nodes {
 		if !i.Cluster.IsWitness(node.Name) {
 			continue
@@ -40,9 +51,12 @@ func (i *Issuer) NewPasswords(ctx context.Context, now time.Time) (bundles []Bun
 		}
 		if !needed {
 			bundles[at] = bundles[at].forWitness()
+		} else {
+			bundles[at].Files = maps.Clone(files)
+			delete(bundles[at].Files, databasePassword)
 		}
 	}
-	return bundles, unknown, nil
+	return bundles, unknown
 }
 
 func (i *Issuer) updates(files map[string]string, now time.Time) []Bundle {

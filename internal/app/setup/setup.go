@@ -72,9 +72,10 @@ type Options struct {
 	Locale     string
 	Now        time.Time
 
-	// For an empty cluster, both of these are nil.
+	// For an empty cluster, all of these are nil.
 	Existing *Existing
 	Source   Source
+	Site     *Site // from pghad site add
 
 	Settings    []config.Setting // for all nodes
 	Credentials Credentials
@@ -103,14 +104,19 @@ func New(cluster Cluster, opts Options) (self Node, undo func(), err error) {
 
 // writeFirstNode implements New, and also returns the content of the node's files.
 func writeFirstNode(cluster Cluster, self Node, opts Options) (own Bundle, undo func(), err error) {
+	// This comes first, so that a site gets only the clients that the operator has named.
+	settings, err := opts.initialSettings(cluster)
+	if err != nil {
+		return own, nil, err
+	}
 	if err := cluster.complete(self); err != nil {
 		return own, nil, err
 	}
-	own = Bundle{Cluster: cluster, Node: self.Name, Sized: opts.Existing == nil}
-	if own.Settings, err = opts.initialSettings(cluster); err != nil {
-		return own, nil, err
+	own = Bundle{Cluster: cluster, Node: self.Name, Settings: settings, Sized: opts.Existing == nil}
+	if opts.Site != nil {
+		own.Sized = opts.Site.New.Sized
 	}
-	signer, err := newAuthority(cluster.Name, opts.Now)
+	signer, err := opts.firstAuthority(cluster.Name)
 	if err != nil {
 		return own, nil, err
 	}
@@ -124,10 +130,7 @@ func writeFirstNode(cluster Cluster, self Node, opts Options) (own Bundle, undo 
 	}
 	private := []fileSpec{opts.Place.authorityFile(authorityKey, key), plan}
 	given := opts.Credentials
-	if given.CACert != "" {
-		if signer.endorsement, err = signer.endorse(given.CACert, given.CAKey, opts.Now); err != nil {
-			return own, nil, err
-		}
+	if signer.endorsement != "" {
 		private = append(private, opts.Place.authorityFile(authorityEndorsement, signer.endorsement))
 	}
 	own.Files = map[string]string{
@@ -135,8 +138,12 @@ func writeFirstNode(cluster Cluster, self Node, opts Options) (own Bundle, undo 
 		replicationPassword: cmp.Or(given.ReplicationPassword, password()),
 		apiPassword:         cmp.Or(given.APIPassword, password()),
 	}
+	if site := opts.Site; site != nil {
+		own.Files[caFile] += site.Authorities
+		maps.Copy(own.Files, site.Files)
+	}
 	// In existing data, the application's role already has a password.
-	if given.DatabasePassword != "" || opts.Existing == nil && opts.Source == nil {
+	if given.DatabasePassword != "" || opts.Existing == nil && opts.Source == nil && opts.Site == nil {
 		own.Files[databasePassword] = cmp.Or(given.DatabasePassword, password())
 	}
 	maps.Copy(own.Files, opts.StoreFiles)
@@ -160,6 +167,20 @@ func writeFirstNode(cluster Cluster, self Node, opts Options) (own Bundle, undo 
 	return own, undo, err
 }
 
+// firstAuthority returns the CA of a new cluster.
+func (o Options) firstAuthority(cluster string) (signer authority, err error) {
+	if o.Site == nil {
+		signer, err = newAuthority(cluster, o.Now)
+	} else {
+		signer, err = readAuthority(o.Site.New.CACert, o.Site.New.CAKey)
+		signer.endorsement = o.Site.New.Endorsement
+	}
+	if given := o.Credentials; err == nil && given.CACert != "" {
+		signer.endorsement, err = signer.endorse(given.CACert, given.CAKey, o.Now)
+	}
+	return signer, err
+}
+
 // initialSettings returns the settings that the first node's file has in addition to the template.
 func (o Options) initialSettings(cluster Cluster) ([]config.Setting, error) {
 	if reservedName(o.Database) {
@@ -168,6 +189,8 @@ func (o Options) initialSettings(cluster Cluster) ([]config.Setting, error) {
 	switch {
 	case o.Existing != nil:
 		return config.Override(o.Existing.Settings, o.givenSettings()), nil
+	case o.Site != nil:
+		return o.Site.settings(cluster, o.givenSettings()), nil
 	case o.Source != nil: // If the command is killed and the agent is started, the rules are still unknown.
 		return config.Override([]config.Setting{{Key: "postgres.hba"}}, o.Source.Settings(o.givenSettings())), nil
 	}

@@ -39,7 +39,7 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 	if restore, is := w.Operation.(*Restore); is {
 		settings.Values = restore.Config
 	}
-	cfg, err := withRecord(n.cfg, settings)
+	cfg, err := n.cfg.WithStored(settings)
 	if err != nil {
 		return err
 	}
@@ -85,18 +85,6 @@ func (n *Node) Create(ctx context.Context, store dcs.Store, keys record.Keys, w 
 	}
 	n.logger.InfoContext(ctx, "created the cluster from the restored data", "system", r.SystemID)
 	return nil
-}
-
-// withRecord returns a node's configuration with a cluster-wide one, unless that is empty.
-func withRecord(cfg *config.Config, settings record.Config) (*config.Config, error) {
-	if len(settings.Values) == 0 {
-		return cfg, nil
-	}
-	decoded, err := config.DecodeRecord(settings)
-	if err != nil {
-		return nil, err
-	}
-	return cfg.WithRecord(decoded)
 }
 
 // logicalSlots returns the names of the configured logical slots.

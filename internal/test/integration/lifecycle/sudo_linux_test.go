@@ -34,6 +34,7 @@ var sudoCommands = []string{
 	"upgrade --yes", "upgrade --yes --undo", "open " + decoyDir + " -- psql -c SELECT",
 	"migrate --from-patroni /etc/patroni.yml", "migrate --undo", "leave --yes", "rotate passwords --bundles 1", "rotate certificates --bundles 2",
 	"rotate ca --bundles 3", "rotate all --ssh --bundles 4", "readdress db1=10.0.0.41", "bundle db1", "join --timeout 5s db1.bundle",
+	"site add west --hosts 10.0.0.51 --bundles 5", "site export --bundles 6", "site import 6/orders.site", "site remove --yes --bundles 7",
 }
 
 // sudoSetupCommands lists the commands that remove the node and create it again.

@@ -156,6 +156,9 @@ func TestSitesSwapRoles(t *testing.T) {
 	promoted := site.awaitHealthy("")
 	c.awaitFollowing(2)
 	c.requireNotCopied("a", "b")
+	out, err = c.Command(c.waitCtx(), "history", "--output", "json")
+	require.NoError(t, err, out)
+	require.Contains(t, out, `"cause": "created"`, "the demotion has erased the history")
 
 	c.stopWriters()
 	require.NoError(t, c.ledger.Close())
