@@ -95,7 +95,7 @@ func parseCommand(line string) error {
 // TestCommandLinesParse verifies the values, arguments and required flags of every documented command line.
 func TestCommandLinesParse(t *testing.T) {
 	t.Parallel()
-	for _, wrong := range []string{"init --nodes a=10.0.0.1", "upgrade --to x", "join", "dsn --proxy --pgbouncer", "proxy"} {
+	for _, wrong := range []string{"init --cluster a", "upgrade --to x", "join", "dsn --proxy --pgbouncer", "proxy"} {
 		require.Error(t, parseCommand(wrong), wrong)
 	}
 	seen := 0

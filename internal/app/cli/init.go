@@ -167,7 +167,6 @@ To start over after a mistake, run pghad reset.`,
 	}
 	if !a.terminal() {
 		requireFlags(cmd, "nodes")
-		cmd.MarkFlagsOneRequired("cluster", "from-site")
 	}
 	return a.changes(cmd, func(ctx context.Context, _ []string) (*initResult, error) { return a.runInit(ctx, flags) })
 }
