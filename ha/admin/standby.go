@@ -25,6 +25,9 @@ type PromotionRequest struct {
 	// AllowDataLoss permits the promotion although an unavailable node may hold WAL that the other
 	// nodes lack. The history records the possible loss.
 	AllowDataLoss bool
+	// SourceDemoted states that the source cluster was demoted without data loss. Otherwise the history
+	// reports that commits of the source may be missing.
+	SourceDemoted bool
 }
 
 // PromoteCluster turns a standby cluster into an independent cluster. Its nodes elect the running
@@ -131,6 +134,8 @@ func (o *Operator) promotionTxn(now stored.Cluster, nonce string, req PromotionR
 		Timeline: newest + clusterstate.TimelineGap,
 		At:       o.client.Now(),
 		Cause:    stored.CausePromoted,
+
+		SourceMayHaveMore: !req.SourceDemoted,
 	}
 	term.Origin = stored.Origin(now.History.Value, now.Quorum.Value)
 	if ahead := clusterstate.MayHoldMore(now, first); len(ahead) > 0 {

@@ -193,6 +193,11 @@ func siteOf(records *stored.Cluster, cluster, node string) *watch.Site {
 		Archives:      clusterstate.Archives(*records),
 		RevokedBefore: certs.Revocations{Cluster: cluster, Before: records.Certificates.Value.RevokedBefore}.Own(),
 	}
+	if standby := records.Quorum.Value.Standby; standby != nil {
+		source := records.Status.Value.Source
+		site.Shipped = standby.Shipped
+		site.Streams = source != nil && source.Streams
+	}
 	if history := records.History.Value; len(history) > 0 {
 		site.Since, _ = time.Parse(time.RFC3339, history[0].At) // An unknown time is the earliest.
 	}

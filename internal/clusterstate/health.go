@@ -125,7 +125,7 @@ func (r Reading) availableReplicas(h *Health, leader string) (streaming, availab
 func (r Reading) describePreserved(node, why string) string {
 	keep := "tag the streaming replicas with nofailover, stop the primary's agent, and then run pghad failover --allow-data-loss --to " + node
 	if r.Follows() {
-		keep = "run pghad promote-cluster"
+		keep = "run pghad promote-cluster; if the source cluster was restored, run pghad reinit --all"
 	}
 	return fmt.Sprintf("node %s has stopped replicating to preserve its data (%s); to give up that data, run pghad reinit %[1]s; to continue with it instead, %[3]s",
 		node, why, keep)

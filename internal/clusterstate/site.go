@@ -62,6 +62,8 @@ func (r Reading) checkSite(h *Health, leader string) (sound bool) {
 		}
 	case status.Source == nil || !status.Source.Streams:
 		warnf(h, warn.SiteIncomplete, "this site is not receiving WAL from site %s; see pghad why", other)
+	case !status.Source.Primary:
+		warnf(h, warn.SiteIncomplete, "neither this site nor site %s has a primary; if that one was demoted, run pghad promote-cluster", other)
 	}
 	for _, w := range h.Warnings {
 		if code := warn.Code(w.Code); code == warn.SiteIncomplete || code == warn.BothSitesWrite {

@@ -39,6 +39,9 @@ type Term struct {
 	// Protected is true if the former primary is known to have kept canceled commits waiting. Otherwise
 	// a failover may have lost such commits even if Loss is nil.
 	Protected bool
+	// SourceMayHaveMore is true if a standby cluster was promoted without a confirmation that it had all
+	// commits of its source. It is only for display.
+	SourceMayHaveMore bool
 	// Outages lists those that ended in this term. Like Report, it is kept only for recent terms. See
 	// Cluster.HistoryWithOutages.
 	Outages Outages
@@ -151,6 +154,8 @@ type termExtra struct {
 	LostSlots string         `json:"lost_slots,omitempty"`
 	Protected bool           `json:"protected,omitempty"`
 	Outages   Outages        `json:"outages,omitempty"`
+
+	SourceMayHaveMore bool `json:"source_may_have_more,omitempty"`
 }
 
 // MarshalJSON encodes the entry in the format described for History.
@@ -177,6 +182,8 @@ func (t Term) MarshalJSON() ([]byte, error) {
 		LostSlots: t.LostSlots,
 		Protected: t.Protected,
 		Outages:   t.Outages,
+
+		SourceMayHaveMore: t.SourceMayHaveMore,
 	}
 	return json.Marshal([]any{t.Parent, uint64(t.SwitchAt), reason, t.At, t.Primary, extra})
 }
@@ -213,6 +220,7 @@ func (t *Term) UnmarshalJSON(data []byte) error {
 	t.LostSlots = extra.LostSlots
 	t.Protected = extra.Protected
 	t.Outages = extra.Outages
+	t.SourceMayHaveMore = extra.SourceMayHaveMore
 	return nil
 }
 

@@ -55,6 +55,8 @@ type Site struct {
 	Other       string   `json:"other"` // the name of the other site's cluster
 	OtherAgents []string `json:"other_agents"`
 	Standby     bool     `json:"standby"`
+	Shipped     bool     `json:"shipped,omitempty"` // the other site confirmed all WAL at the last demotion
+	Streams     bool     `json:"streams,omitempty"` // the standby site is receiving WAL
 	// Since is when the cluster was created or last promoted. It is zero in a standby cluster.
 	Since    time.Time `json:"since,omitzero"`
 	Hosts    []string  `json:"hosts"` // of the running database servers

@@ -68,12 +68,7 @@ func (a *app) runPromoteCluster(ctx context.Context, flags standbyFlags) (*roles
 		if err != nil {
 			return nil, c.words(ctx, err)
 		}
-		if now.Follows() && !flags.AllowLoss {
-			if err := roles.CheckOtherSite(ctx, c.cfg, now); err != nil {
-				return nil, err
-			}
-		}
-		return roles.PromoteCluster(ctx, a.session(c, flags.yes), o, now, flags.ClusterOptions)
+		return roles.PromoteCluster(ctx, a.session(c, flags.yes), c.cfg, o, now, flags.ClusterOptions)
 	})
 }
 

@@ -1,6 +1,7 @@
 package clusterview
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/pghad/pghad/ha/view"
@@ -33,7 +34,7 @@ func retainedLine(d *view.Data) string {
 	if d.Keeper != "" {
 		where = " (complete copy on " + d.Keeper + ")"
 	}
-	line := fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, d.Node, d.At, where, d.Command)
+	line := fmt.Sprintf("%s (on %s at %s); the previous data is retained%s until you run pghad %s --finish", d.What, cmp.Or(d.Node, "all nodes"), d.At, where, d.Command)
 	if d.NeedsAll {
 		line += " --all"
 	}

@@ -71,6 +71,8 @@ type HistoryLoss struct {
 	Doubtful []string `json:"doubtful,omitempty"`
 	// Discarded is true if an operator discarded the data by a restore or an undo.
 	Discarded bool `json:"discarded,omitempty"`
+	// OfSource is true if the commits are those that a promoted standby cluster may not have received.
+	OfSource bool `json:"of_source,omitempty"`
 }
 
 // BuildHistory creates a History from the records.
@@ -93,6 +95,9 @@ func BuildHistory(namespace, cluster string, records stored.Cluster) History {
 		}
 		if t.Cause == stored.CauseFailover || t.Cause == stored.CauseOperator {
 			term.Unprotected = !t.Protected && (i == 0 || terms[i-1].Primary != t.Primary)
+		}
+		if t.SourceMayHaveMore && term.Loss == nil {
+			term.Loss = &HistoryLoss{Unknown: true, Missing: []string{}, OfSource: true}
 		}
 		if t.Cause == stored.CauseReplaced {
 			cause := replacements[t.ID]
@@ -141,7 +146,11 @@ func WriteHistory(w io.Writer, p History) error {
 	outages := [][]string{{"LAST WRITE", "WRITES RESUMED", "DURATION", "TERM", "REASON"}}
 	for i, t := range p.Terms {
 		cause := cmp.Or(t.Replacement, cmp.Or(t.Cause, "unknown"))
-		if t.Cause == string(stored.CauseFailover) && i > 0 && p.Terms[i-1].Primary == t.Primary {
+		isElection := t.Cause == string(stored.CauseFailover) && i > 0
+		switch {
+		case isElection && p.Terms[i-1].Cause == string(stored.CausePromoted):
+			cause = "first election"
+		case isElection && p.Terms[i-1].Primary == t.Primary:
 			cause = "restart" // The same node won the election again.
 		}
 		for k, o := range t.Outages {
@@ -170,9 +179,11 @@ func WriteHistory(w io.Writer, p History) error {
 		if len(t.LostSlots) > 0 {
 			loss += "; logical slots lost: " + strings.Join(t.LostSlots, ", ")
 		}
-		rows = append(rows, []string{
-			fmt.Sprint(t.ID), cmp.Or(t.Since, "-"), t.Primary, t.Timeline.String(), begins, cause, loss,
-		})
+		primary, timeline := t.Primary, t.Timeline.String()
+		if t.Cause == string(stored.CausePromoted) { // The entry only starts the election of the first primary.
+			primary, timeline = "-", "-"
+		}
+		rows = append(rows, []string{fmt.Sprint(t.ID), cmp.Or(t.Since, "-"), primary, timeline, begins, cause, loss})
 	}
 	columns(&text, rows)
 	if len(outages) > 1 {
@@ -197,6 +208,9 @@ func WriteHistory(w io.Writer, p History) error {
 func lossText(l HistoryLoss) string {
 	if l.Discarded {
 		return "all changes after the restored data were discarded"
+	}
+	if l.OfSource {
+		return "possible: commits of the source cluster that had not arrived"
 	}
 	if len(l.Doubtful) > 0 {
 		text := "possible, if flushed WAL was lost on " + strings.Join(l.Doubtful, ", ")

@@ -49,3 +49,16 @@ func TestHistoryReportsReplacementsAndRestarts(t *testing.T) {
 	require.NoError(t, clusterview.WriteHistory(&text, history))
 	require.Regexp(t, `(?s)created.*upgraded.*restored.*restart.*failover`, text.String())
 }
+
+func TestHistoryAcrossDemotions(t *testing.T) {
+	t.Parallel()
+	var records stored.Cluster
+	records.FormerHistory.Value = stored.History{{ID: 1, Cause: stored.CauseCreated}, {ID: 2, Cause: stored.CausePromoted}}
+	current, err := stored.Decode[stored.History]("history", stored.Encode(stored.History{{ID: 3, Cause: stored.CausePromoted, SourceMayHaveMore: true}}))
+	require.NoError(t, err)
+	records.History.Value = current
+	terms := clusterview.BuildHistory("service", "orders", records).Terms
+	require.Len(t, terms, 3)
+	require.Nil(t, terms[1].Loss)
+	require.Equal(t, &clusterview.HistoryLoss{Unknown: true, Missing: []string{}, OfSource: true}, terms[2].Loss)
+}

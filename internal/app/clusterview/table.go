@@ -224,6 +224,9 @@ func electionStatus(e *view.Election) string {
 	case stored.PhaseWon:
 		return "won by " + e.Winner + ", promotion pending"
 	case stored.PhaseTaken:
+		if e.Winner == "" { // A re-clone of a standby cluster starts a term without an election.
+			return "none"
+		}
 		return "finished, won by " + e.Winner
 	}
 	return e.Phase

@@ -49,9 +49,8 @@ func (w *siteWatch) warnings(ctx context.Context) ([]pg.Warning, error) {
 	if report.Site != nil {
 		w.last.Store(&report)
 	}
-	records := w.settings.status().Records
 	// The sites may have swapped their roles during the query.
-	return compareSites(cfg, report, wasPrimary && w.isPrimary(), records != nil && records.Follows()), nil
+	return compareSites(cfg, report, wasPrimary && w.isPrimary()), nil
 }
 
 func (w *siteWatch) isPrimary() bool {
@@ -60,7 +59,7 @@ func (w *siteWatch) isPrimary() bool {
 }
 
 // compareSites returns the problems that a report from the other site reveals.
-func compareSites(cfg *config.Config, other watch.Report, isPrimary, isStandbySite bool) (warnings []pg.Warning) {
+func compareSites(cfg *config.Config, other watch.Report, isPrimary bool) (warnings []pg.Warning) {
 	name := other.Cluster
 	site := other.Site
 	if site == nil || site.Other != cfg.Cluster {
@@ -78,8 +77,8 @@ func compareSites(cfg *config.Config, other watch.Report, isPrimary, isStandbySi
 	switch {
 	case len(missing) > 0:
 		warnings = append(warnings, warn.OtherSite.Newf("standby_cluster.hosts lacks %s of site %s; set it with pghad edit-config", strings.Join(missing, ", "), name))
-	case isStandbySite && site.Standby:
-		warnings = append(warnings, warn.OtherSite.Newf("site %s is a standby cluster too, so neither accepts writes; run pghad promote-cluster at one of them", name))
+	case isPrimary && site.Standby && !site.Streams:
+		warnings = append(warnings, warn.OtherSite.Newf("site %s is not receiving WAL; run pghad why there", name))
 	}
 	return warnings
 }

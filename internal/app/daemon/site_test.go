@@ -19,10 +19,10 @@ func TestCompareSites(t *testing.T) {
 		otherWrites, ownWrites bool
 		codes                  string
 	}{
-		"primary site":    {&watch.Site{Other: "east", Standby: true, Hosts: []string{"10.2.0.11"}}, false, true, ""},
+		"primary site":    {&watch.Site{Other: "east", Standby: true, Streams: true, Hosts: []string{"10.2.0.11"}}, false, true, ""},
 		"standby site":    {&watch.Site{Other: "east"}, true, false, ""},
 		"two primaries":   {&watch.Site{Other: "east"}, true, true, "both_sites_write"},
-		"two standbys":    {&watch.Site{Other: "east", Standby: true}, false, false, "other_site"},
+		"no stream":       {&watch.Site{Other: "east", Standby: true}, false, true, "other_site"},
 		"no archive here": {&watch.Site{Other: "east", Archives: true}, true, false, "site_incomplete"},
 		"new server":      {&watch.Site{Other: "east", Hosts: []string{"10.2.0.12"}}, true, false, "other_site"},
 		"removed there":   {nil, true, true, "other_site"},
@@ -31,7 +31,7 @@ func TestCompareSites(t *testing.T) {
 		if c.otherWrites {
 			report.Role = watch.RolePrimary
 		}
-		codes, _ := warn.Split(compareSites(cfg, report, c.ownWrites, !c.ownWrites))
+		codes, _ := warn.Split(compareSites(cfg, report, c.ownWrites))
 		require.Equal(t, c.codes, strings.Join(codes, " "), name)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"time"
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/api"
@@ -72,8 +73,13 @@ func identifyPrimary(ctx context.Context, cfg *config.Config, up pg.Upstream) (S
 	return Source{Address: up.Address(), SystemID: values[2], Major: version / 10000}, err
 }
 
+// siteTimeout limits a query of the other site's agents.
+const siteTimeout = 4 * time.Second
+
 // AskOtherSite returns the most credible report from the agents of the named cluster.
 func AskOtherSite(ctx context.Context, agents *api.Client, cluster string, urls []string) (watch.Report, error) {
+	ctx, cancel := context.WithTimeout(ctx, siteTimeout)
+	defer cancel()
 	reports := make([]watch.Report, len(urls))
 	failures := make([]error, len(urls))
 	var requests sync.WaitGroup

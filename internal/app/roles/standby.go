@@ -14,6 +14,7 @@ import (
 	"github.com/pghad/pghad/internal/app/task"
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/watch"
 )
 
@@ -46,7 +47,7 @@ func (r *PromotionResult) Text() string {
 
 // PromoteCluster promotes the standby cluster with the given records, and waits until its nodes have
 // elected a primary.
-func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, before stored.Cluster, options ClusterOptions) (*PromotionResult, error) {
+func PromoteCluster(ctx context.Context, s *task.Session, cfg *config.Config, o *admin.Operator, before stored.Cluster, options ClusterOptions) (*PromotionResult, error) {
 	// An earlier promote-cluster may have started the cluster's first election, which may still be
 	// waiting for a node.
 	pending := clusterstate.Election(before).FollowsClusterPromotion && !before.Leader.Held()
@@ -57,14 +58,18 @@ func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, bef
 		}
 		return &PromotionResult{Outcome: outcomeDone, Leader: term.Primary, Term: term.ID, Timeline: uint64(term.Timeline)}, nil
 	}
+	req := admin.PromotionRequest{By: s.By, AllowDataLoss: options.AllowLoss}
 	var notes []string
 	if !pending {
+		var err error
+		if req.SourceDemoted, err = checkOtherSite(ctx, cfg, before, options.AllowLoss); err != nil {
+			return nil, err
+		}
 		notes = append(notes, clusterstate.StandbyClusterVerdict(before).Text)
 	}
 	if err := s.Confirm(ctx, "Promote this cluster? This does not stop the source cluster from accepting writes.", notes...); err != nil {
 		return nil, err
 	}
-	req := admin.PromotionRequest{By: s.By, AllowDataLoss: options.AllowLoss}
 	if err := o.PromoteCluster(ctx, req); err != nil {
 		return nil, s.Explain(ctx, err)
 	}
@@ -88,38 +93,55 @@ func PromoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, bef
 	return result, nil
 }
 
-// CheckOtherSite refuses a promotion while the other site responds and is not a standby cluster. Proxies
-// follow the site that was promoted last, so even a drill would divide the commits between the two.
-func CheckOtherSite(ctx context.Context, cfg *config.Config, now stored.Cluster) error {
+// checkOtherSite refuses a promotion while the other site responds and is not a standby cluster. Proxies
+// follow the site that was promoted last, so even a drill would divide the commits between the two. It
+// reports whether that site has handed over all of its WAL.
+func checkOtherSite(ctx context.Context, cfg *config.Config, now stored.Cluster, allowLoss bool) (shipped bool, _ error) {
 	other, hosts := clusterstate.OtherSite(now)
 	if other == "" {
-		return nil
+		return false, nil
 	}
 	agents, err := localnode.OpenClient(cfg)
 	if err != nil {
-		return err
+		return false, err
 	}
 	defer agents.Close()
-	ctx, cancel := context.WithTimeout(ctx, 2*cfg.Timing.Request)
-	defer cancel()
-	report, err := localnode.AskOtherSite(ctx, agents, other, watch.URLsLike(now.Members[0].Value.APIURL, hosts))
-	if err != nil || report.Site != nil && (report.Site.Standby || report.Site.Other != cfg.Cluster) {
-		return nil //nolint:nilerr // A site that is down is the reason to have another.
+	// The agents there read a demotion only after the command that has requested it.
+	for deadline := time.Now().Add(3 * cfg.Timing.Observe); ; {
+		report, err := localnode.AskOtherSite(ctx, agents, other, watch.URLsLike(now.Members[0].Value.APIURL, hosts))
+		site := report.Site
+		switch {
+		case err != nil, site != nil && site.Other != cfg.Cluster: // A site that is down is the reason to have another.
+			return false, nil
+		case site != nil && site.Standby:
+			return site.Shipped, nil
+		case !report.IsOpenPrimary() && time.Now().Before(deadline):
+		case allowLoss:
+			return false, nil
+		default:
+			return false, task.Refused(fmt.Errorf("site %s responds and has not been demoted; run pghad demote-cluster there, "+
+				"or use --allow-data-loss to give up the commits that this site lacks", other))
+		}
+		if timectx.Pause(ctx, cfg.Timing.Observe/10) != nil {
+			return false, task.StopReason(ctx)
+		}
 	}
-	return task.Refused(fmt.Errorf("site %s responds and has not been demoted; run pghad demote-cluster there, "+
-		"or use --allow-data-loss to give up the commits that this site lacks", other))
 }
 
 // DemotionResult is the output of demote-cluster -o json. The JSON format is stable.
 type DemotionResult struct {
 	task.Change
 	Outcome outcome `json:"outcome"`
+	Lossy   bool    `json:"lossy"` // the other cluster has not confirmed that it has all commits
 }
 
 // Text describes a successful demotion.
 func (r *DemotionResult) Text() string {
 	if !r.Changed {
 		return unchangedText("the cluster is already a standby cluster")
+	}
+	if r.Lossy {
+		return "done: the cluster is now a standby cluster, and discards the commits that its source lacks; pghad list shows the progress\n"
 	}
 	return "done: the cluster is now a standby cluster; pghad list shows its lag\n"
 }
@@ -153,5 +175,7 @@ func DemoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, opti
 		}
 		return nil, s.Explain(ctx, err)
 	}
-	return &DemotionResult{Changed: newSource || !before.Follows(), Outcome: outcomeDone}, nil
+	after, _ := s.Records(ctx) // Without the records, nothing confirms that no commit is lost.
+	shipped := after.Follows() && after.Quorum.Value.Standby.Shipped
+	return &DemotionResult{Changed: newSource || !before.Follows(), Outcome: outcomeDone, Lossy: !before.Follows() && !shipped}, nil
 }

@@ -129,6 +129,9 @@ func (in *Installer) issue(ctx context.Context, issuer *Issuer, round Round) (bu
 		if in.SSH {
 			next = "Give the new passwords in " + in.Place.Dir() + " to the tools that use the API or the replication role."
 		}
+		if issuer.records.Follows() {
+			in.Sayf("note: only the API password changes, because a standby cluster has the roles of its source")
+		}
 	case RoundCA:
 		bundles, err = issuer.newCA(now)
 		next = "Then copy ca.crt from any node to all clients, and run sudo pghad rotate certificates on this host."

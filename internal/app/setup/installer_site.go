@@ -125,7 +125,8 @@ func (s Sites) Import(ctx context.Context, site *Site) (*SiteResult, error) {
 	if err != nil {
 		return nil, err
 	}
-	other, _ := clusterstate.OtherSite(records)
+	other, hosts := clusterstate.OtherSite(records)
+	isPaired := other == site.Cluster && slices.Equal(hosts, site.Hosts)
 	switch {
 	case site.New != nil:
 		return nil, task.Usage(errors.New("the file is from pghad site add; use it with pghad init --from-site"))
@@ -135,10 +136,16 @@ func (s Sites) Import(ctx context.Context, site *Site) (*SiteResult, error) {
 		return nil, task.Refused(fmt.Errorf("the file is from cluster %s, but the other site is %s", site.Cluster, other))
 	case other == "" && site.SystemID != records.Initialize.Value: // Its nodes would become superusers here.
 		return nil, task.Refused(fmt.Errorf("cluster %s has other data than this one; to create a second site, run pghad site add", site.Cluster))
+	case site.isOutdated(issuer.shared.Files[caFile]): // The CA may have been replaced because its key was stolen.
+		return nil, task.Refused(fmt.Errorf("the file has a CA that site %s has since replaced; run pghad site export there again", site.Cluster))
+	case isPaired && issuer.hasImported(site, records.Follows()):
+		return &SiteResult{text: "this node already has the contents of the file; nothing was changed\n"}, nil
 	}
 	err = s.distribute(ctx, "site import", func(issuer *Issuer) ([]Bundle, string, error) {
-		if err := s.pair(ctx, site.Cluster, site.Hosts); err != nil {
-			return nil, "", err
+		if !isPaired {
+			if err := s.pair(ctx, site.Cluster, site.Hosts); err != nil {
+				return nil, "", err
+			}
 		}
 		return issuer.imports(ctx, site, records.Follows()), "", nil
 	})
@@ -269,22 +276,36 @@ func (i *Issuer) trusting(cluster, authorities string) map[string]string {
 
 // imports returns the bundles that apply a site file to the nodes.
 func (i *Issuer) imports(ctx context.Context, site *Site, isStandby bool) []Bundle {
-	files := maps.Clone(site.Files)
-	maps.DeleteFunc(files, func(name, _ string) bool { return !isStandby || !slices.Contains(serverSecrets, name) })
+	files, settings := i.takenFrom(site, isStandby)
 	// With the time of the export, an outdated file cannot undo a later change of the passwords.
 	bundles, _ := i.passwordUpdates(ctx, files, site.Created)
-	for at := range bundles {
-		b := &bundles[at]
-		b.Files = maps.Collect(maps.All(b.Files))
-		maps.Copy(b.Files, i.trusting(site.Cluster, site.Authorities))
+	for at, b := range bundles {
 		b.Modified[caFile] = time.Now()
-		for _, s := range site.Settings {
-			if essential(s) && !s.In(i.shared.Settings) && !i.Cluster.IsWitness(b.Node) {
-				b.Settings = append(b.Settings, s)
-			}
+		if !i.Cluster.IsWitness(b.Node) {
+			bundles[at].Settings = settings
 		}
 	}
 	return bundles
+}
+
+// takenFrom returns the files and the missing settings that the nodes get from a site file.
+func (i *Issuer) takenFrom(site *Site, isStandby bool) (files map[string]string, settings []config.Setting) {
+	files = i.trusting(site.Cluster, site.Authorities)
+	for _, name := range serverSecrets {
+		if isStandby && site.Files[name] != "" {
+			files[name] = site.Files[name]
+		}
+	}
+	return files, slices.DeleteFunc(slices.Clone(site.Settings), func(s config.Setting) bool { return !essential(s) || s.In(i.shared.Settings) })
+}
+
+// hasImported reports whether a site file would change nothing on the local node.
+func (i *Issuer) hasImported(site *Site, isStandby bool) bool {
+	files, settings := i.takenFrom(site, isStandby)
+	maps.DeleteFunc(files, func(name, content string) bool {
+		return strings.TrimSpace(content) == strings.TrimSpace(i.shared.Files[name])
+	})
+	return len(files)+len(settings) == 0
 }
 
 // checkSource verifies that the first node of a new site can clone the other, and reports what the site

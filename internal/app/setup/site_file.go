@@ -2,6 +2,7 @@ package setup
 
 import (
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -119,6 +120,19 @@ func splitByCluster(trusted, cluster string) (own, rest string) {
 		}
 	}
 	return own, rest
+}
+
+// isOutdated reports whether the file would bring back a CA that the other site has replaced, or would
+// drop its successor.
+func (s *Site) isOutdated(trusted string) bool {
+	known := readCertificates(trusted)
+	for i, ca := range readCertificates(s.Authorities) {
+		isReplaced := slices.ContainsFunc(known, func(other *x509.Certificate) bool { return certs.IssuedBySuccessor(other, certs.Encode(ca)) })
+		if isCurrentThere := i == 0; isReplaced && (isCurrentThere || !slices.ContainsFunc(known, ca.Equal)) {
+			return true
+		}
+	}
+	return false
 }
 
 // digest identifies the file among the arguments of init.

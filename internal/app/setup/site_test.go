@@ -115,7 +115,9 @@ func TestImportTakesPasswordsOnlyAtTheStandbySite(t *testing.T) {
 	east := first(t)
 	west := secondSite(t, east)
 	site := issuerOf(t, east).describeSite(stored.Cluster{}, time.Now().Add(time.Hour))
+	require.True(t, issuerOf(t, west).hasImported(site, true))
 	site.Files[replicationPassword] = "new"
+	require.False(t, issuerOf(t, west).hasImported(site, true))
 
 	require.NotContains(t, join(t, issuerOf(t, west).imports(t.Context(), site, false)[0], west).Installed, replicationPassword)
 	require.Contains(t, join(t, issuerOf(t, west).imports(t.Context(), site, true)[0], west).Installed, replicationPassword)
@@ -160,4 +162,19 @@ func TestRecordOverridesTheSiteInTheFile(t *testing.T) {
 	cfg, err = cfg.WithStored(record.Config{Format: 1, Version: 1, Values: edited.Values()})
 	require.NoError(t, err)
 	require.Empty(t, cfg.StandbyCluster.Name)
+}
+
+func TestOutdatedSiteFile(t *testing.T) {
+	t.Parallel()
+	first, err := newAuthority("west", time.Now())
+	require.NoError(t, err)
+	second, err := newAuthority("west", time.Now(), certs.Predecessors(first.Cert)...)
+	require.NoError(t, err)
+	// These are the CAs of a site before, during and after a replacement.
+	stages := []string{string(certs.Encode(first.Cert)), string(certs.Encode(second.Cert)) + string(certs.Encode(first.Cert)), string(certs.Encode(second.Cert))}
+	for imported, trusted := range stages {
+		for exported, authorities := range stages {
+			require.Equal(t, exported < imported, (&Site{Authorities: authorities}).isOutdated(trusted), "file %d after file %d", exported, imported)
+		}
+	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/test/integration/traffic"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/internal/warn"
@@ -29,6 +30,8 @@ backup:
 type twoSites struct {
 	*operator
 	standby []*node
+
+	direct, pooled string // the connection strings for pgxha and PgBouncer, from before the second site
 }
 
 // TestSecondSite follows docs/standby.md while a client writes through the proxy. The proxy knows only
@@ -78,6 +81,7 @@ func (s *twoSites) createFirstSite() {
 	s.typeLine(db1, "sudo pghad init --ssh --cluster orders --settings archive.yaml --nodes db1=10.0.0.11,db2=10.0.0.12,db3=10.0.0.13")
 	s.startLedger(db1, db2, db3)
 	s.pghad(db1, "edit-config --yes --wait --pg work_mem=7MB")
+	s.direct, s.pooled = s.startPgBouncer(db1)
 
 	app := s.installHost("app", 30)
 	s.typeLine(app, "ssh 10.0.0.11 cat /etc/pghad/ca.crt | sudo install -D -m 644 /dev/stdin /etc/pghad/ca.crt")
@@ -139,9 +143,15 @@ func (s *twoSites) swap() {
 }
 
 func (s *twoSites) switchSites() {
-	s.documented(s.nodes[1], "Switching sites", "demote-cluster")
-	s.documented(s.standby[1], "Switching sites", "promote-cluster")
+	clients := traffic.Start(s.t, s.direct, s.pooled)
+	s.pghad(s.nodes[1], "demote-cluster --yes") // A script leaves no pause between the commands.
+	s.pghad(s.standby[1], "promote-cluster --yes")
+	require.NotContains(s.t, s.pghad(s.standby[1], "history --output json"), "of_source")
 	s.swap()
+	pause, failures := clients.Stop()
+	s.t.Logf("longest pause with pgxha and PgBouncer: %.1f s", pause.Seconds())
+	s.check(failures)
+	clients.RequireDurable()
 }
 
 // rotateCredentials replaces the passwords of the primary site, and the certificates of the standby site.
@@ -211,6 +221,7 @@ func (s *twoSites) loseSite() {
 	}
 	s.client.mayLoseSince(replicated)
 	s.typeLine(s.standby[0], "sudo pghad promote-cluster")
+	s.contains(s.pghad(s.standby[0], "history --output json"), "of_source")
 	s.swap()
 	s.awaitWrite()
 
@@ -225,7 +236,7 @@ func (s *twoSites) loseSite() {
 		return nil
 	})
 	s.verifyThroughProxy() // The proxy must not return to the former primary site.
-	s.typeLine(s.standby[0], "sudo pghad demote-cluster")
+	s.contains(s.pghad(s.standby[0], "demote-cluster --yes --output json"), `"lossy": true`)
 }
 
 // verifyRowsOn waits until the nodes have the current version and the acknowledged rows of a model.
