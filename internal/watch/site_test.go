@@ -71,8 +71,9 @@ func TestFormerPrimarySiteIsNotUsed(t *testing.T) {
 		awaitSeen(t, r.w, east)
 		awaitPrimary(t, r.w, west.server(1, Closed))
 		r.w.mu.Lock()
-		require.NotContains(t, r.w.candidates(), east.postgres.Addr().String())
+		probed := r.w.candidates()
 		r.w.mu.Unlock()
+		require.NotContains(t, probed, east.postgres.Addr().String())
 		r.restart()
 	}
 }

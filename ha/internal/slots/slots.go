@@ -148,6 +148,10 @@ func (v View) permanentSlots() []pg.Slot {
 			all[i].Advance = leader.Slots[all[i].Name]
 		}
 	}
+	hasOtherSite := slices.ContainsFunc(all, func(slot pg.Slot) bool { return slot.Name == stored.SiteSlot })
+	if !hasOtherSite && slices.Contains(v.Server.Slots, stored.SiteSlot) { // It would retain WAL forever.
+		all = append(all, pg.Slot{Name: stored.SiteSlot, Absent: true})
+	}
 	at, archives := leader.Slots[pg.ArchiveSlot]
 	settled := leader.Gate == "open" || leader.Source != nil // until then, the leader does not publish its archive slot
 	isLeftOver := !archives && settled && slices.Contains(v.Server.Slots, pg.ArchiveSlot)

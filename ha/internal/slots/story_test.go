@@ -140,7 +140,8 @@ func (s *story) step() string {
 	return output.String()
 }
 
-// TestSiteSlot verifies that the slot for the other site retains WAL only from a promotion on.
+// TestSiteSlot verifies that the slot for the other site retains WAL only from a promotion until the site
+// is removed.
 func TestSiteSlot(t *testing.T) {
 	t.Parallel()
 	view := slots.View{
@@ -153,4 +154,6 @@ func TestSiteSlot(t *testing.T) {
 	require.Equal(t, []pg.Slot{{Name: stored.SiteSlot, Advance: 900}, {Name: "backup", Advance: 200}}, new(slots.State).Step(view).Slots)
 	view.Records.Quorum.Value.Standby = nil
 	require.Equal(t, []pg.Slot{{Name: stored.SiteSlot, Advance: 100}, {Name: "backup", Advance: 200}}, new(slots.State).Step(view).Slots)
+	view.Wanted, view.Server.Slots = nil, []string{stored.SiteSlot}
+	require.Equal(t, []pg.Slot{{Name: stored.SiteSlot, Absent: true}}, new(slots.State).Step(view).Slots)
 }

@@ -68,9 +68,11 @@ func TestSecondSite(t *testing.T) {
 
 	s.typeLine(s.nodes[0], "sudo pghad site remove --ssh")
 	require.Error(t, s.logIn(s.standby[0].path("/etc/pghad"), s.primary()), "a removed site must lose its access")
-	s.until("the removed site's stream to end", func() error {
-		return s.expect(s.primary(), "SELECT count(*) FROM pg_stat_replication WHERE application_name LIKE 'orders/%'", "0")
-	})
+	for _, n := range s.nodes { // A slot cannot be dropped while the removed site streams from it.
+		s.until(n.name+" to drop the slot", func() error {
+			return s.expect(n, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = '"+stored.SiteSlot+"'", "0")
+		})
+	}
 	s.verifyThroughProxy()
 	s.contains(s.pghad(s.nodes[0], "site remove --yes --output json"), `"changed": false`)
 }
