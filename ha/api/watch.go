@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/pghad/pghad/internal/clusterstate"
 	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/stored"
+	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/internal/watch"
 	"github.com/pghad/pghad/pg"
 )
@@ -195,6 +197,8 @@ func siteOf(records *stored.Cluster, cluster, node string) *watch.Site {
 	}
 	if standby := records.Quorum.Value.Standby; standby != nil {
 		source := records.Status.Value.Source
+		leader, _ := records.Member(records.StandbyLeader.Holder)
+		site.Incomplete = slices.Contains(leader.WarningCodes, string(warn.SiteIncomplete))
 		site.Shipped = standby.Shipped
 		site.Streams = source != nil && source.Streams
 	}

@@ -31,7 +31,7 @@ func (c *Client) RecloneStandbyCluster(ctx context.Context, r Reclone) error {
 	}
 	applied := func(now stored.Cluster) bool { return now.Generation.Value.Nonce == nonce }
 	return c.Commit(ctx, Write{What: "re-clone the standby cluster", Applied: applied, Plan: func(now stored.Cluster) (dcs.Txn, error) {
-		why := ""
+		var why string
 		switch {
 		case applied(now):
 			return dcs.Txn{}, nil

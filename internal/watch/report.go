@@ -57,6 +57,8 @@ type Site struct {
 	Standby     bool     `json:"standby"`
 	Shipped     bool     `json:"shipped,omitempty"` // the other site confirmed all WAL at the last demotion
 	Streams     bool     `json:"streams,omitempty"` // the standby site is receiving WAL
+	// Incomplete is true if the standby site lacks a setting or a password that it needs as the primary site.
+	Incomplete bool `json:"incomplete,omitempty"`
 	// Since is when the cluster was created or last promoted. It is zero in a standby cluster.
 	Since    time.Time `json:"since,omitzero"`
 	Hosts    []string  `json:"hosts"` // of the running database servers

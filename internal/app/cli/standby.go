@@ -131,6 +131,6 @@ func (a *app) runDemoteCluster(ctx context.Context, flags standbyFlags, hosts []
 		return edited.Changed, err
 	}
 	return a.operate(ctx, flags.clientFlags, func(c *client, o *admin.Operator) (*roles.DemotionResult, error) {
-		return roles.DemoteCluster(ctx, a.session(c, flags.yes), o, flags.ClusterOptions, setHosts)
+		return roles.DemoteCluster(ctx, a.session(c, flags.yes), c.cfg, o, flags.ClusterOptions, setHosts)
 	})
 }

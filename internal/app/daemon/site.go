@@ -11,6 +11,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/postgres/client"
 	"github.com/pghad/pghad/internal/warn"
 	"github.com/pghad/pghad/internal/watch"
 	"github.com/pghad/pghad/pg"
@@ -50,7 +51,23 @@ func (w *siteWatch) warnings(ctx context.Context) ([]pg.Warning, error) {
 		w.last.Store(&report)
 	}
 	// The sites may have swapped their roles during the query.
-	return compareSites(cfg, report, wasPrimary && w.isPrimary()), nil
+	warnings := compareSites(cfg, report, wasPrimary && w.isPrimary())
+	if report.IsOpenPrimary() && w.hasOutdatedPassword(ctx, cfg) {
+		warnings = append(warnings, warn.SiteIncomplete.Newf("site %s has changed the replication password; %s", other.Name, importHint))
+	}
+	return warnings, nil
+}
+
+const importHint = "run pghad site export there, and pghad site import here"
+
+// hasOutdatedPassword reports whether this node is the standby leader, and the other site rejects its
+// configured password. Its stream continues, but a promotion would give the role the old password again.
+func (w *siteWatch) hasOutdatedPassword(ctx context.Context, cfg *config.Config) bool {
+	if records := w.settings.status().Records; records == nil || records.StandbyLeader.Holder != cfg.Node {
+		return false
+	}
+	_, err := localnode.FindSource(ctx, cfg)
+	return client.SQLState(err) == client.InvalidPassword
 }
 
 func (w *siteWatch) isPrimary() bool {
@@ -69,8 +86,7 @@ func compareSites(cfg *config.Config, other watch.Report, isPrimary bool) (warni
 		warnings = append(warnings, warn.BothSitesWrite.Newf("site %s accepts writes too; run pghad demote-cluster at the site whose commits may be discarded", name))
 	}
 	if site.Archives && cfg.Postgres.Archive.Command == "" {
-		warnings = append(warnings, warn.SiteIncomplete.Newf("site %s has an archive command, but this site has none; "+
-			"run pghad site export there, and pghad site import here", name))
+		warnings = append(warnings, warn.SiteIncomplete.Newf("site %s has an archive command, but this site has none; %s", name, importHint))
 	}
 	listed := hostsOf(cfg.StandbyCluster.Servers())
 	missing := slices.DeleteFunc(slices.Clone(site.Hosts), func(host string) bool { return slices.Contains(listed, host) })

@@ -94,7 +94,8 @@ func AskOtherSite(ctx context.Context, agents *api.Client, cluster string, urls 
 	requests.Wait()
 	reports = slices.DeleteFunc(reports, func(r watch.Report) bool { return r.Cluster != cluster })
 	if len(reports) == 0 {
-		return watch.Report{}, fmt.Errorf("no agent of site %s responds: %w", cluster, cmp.Or(append(failures, errors.New("its addresses are unknown"))...))
+		cause := cmp.Or(cmp.Or(failures...), errors.New("its addresses are unknown"))
+		return watch.Report{}, fmt.Errorf("no agent of site %s responds: %w", cluster, cause)
 	}
 	return slices.MaxFunc(reports, func(a, b watch.Report) int { return cmp.Compare(credibility(a), credibility(b)) }), nil
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/pghad/pghad/ha/admin"
+	"github.com/pghad/pghad/ha/api"
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/localnode"
 	"github.com/pghad/pghad/internal/app/nodeadmin"
@@ -97,7 +98,7 @@ func PromoteCluster(ctx context.Context, s *task.Session, cfg *config.Config, o 
 // follow the site that was promoted last, so even a drill would divide the commits between the two. It
 // reports whether that site has handed over all of its WAL.
 func checkOtherSite(ctx context.Context, cfg *config.Config, now stored.Cluster, allowLoss bool) (shipped bool, _ error) {
-	other, hosts := clusterstate.OtherSite(now)
+	other, _ := clusterstate.OtherSite(now)
 	if other == "" {
 		return false, nil
 	}
@@ -108,7 +109,7 @@ func checkOtherSite(ctx context.Context, cfg *config.Config, now stored.Cluster,
 	defer agents.Close()
 	// The agents there read a demotion only after the command that has requested it.
 	for deadline := time.Now().Add(3 * cfg.Timing.Observe); ; {
-		report, err := localnode.AskOtherSite(ctx, agents, other, watch.URLsLike(now.Members[0].Value.APIURL, hosts))
+		report, err := askOtherSite(ctx, agents, now)
 		site := report.Site
 		switch {
 		case err != nil, site != nil && site.Other != cfg.Cluster: // A site that is down is the reason to have another.
@@ -126,6 +127,29 @@ func checkOtherSite(ctx context.Context, cfg *config.Config, now stored.Cluster,
 			return false, task.StopReason(ctx)
 		}
 	}
+}
+
+// checkSuccessor refuses a demotion in favor of a site that reports that it is incomplete. If that site
+// does not respond, the leader decides whether it has all WAL.
+func checkSuccessor(ctx context.Context, cfg *config.Config, now stored.Cluster) error {
+	other, _ := clusterstate.OtherSite(now)
+	if other == "" || now.Follows() {
+		return nil
+	}
+	agents, err := localnode.OpenClient(cfg)
+	if err != nil {
+		return err
+	}
+	defer agents.Close()
+	if report, _ := askOtherSite(ctx, agents, now); report.Site != nil && report.Site.Incomplete {
+		return task.Refused(fmt.Errorf("site %s lacks the archive command or the current passwords; run pghad site export here, and pghad site import there", other))
+	}
+	return nil
+}
+
+func askOtherSite(ctx context.Context, agents *api.Client, now stored.Cluster) (watch.Report, error) {
+	other, hosts := clusterstate.OtherSite(now)
+	return localnode.AskOtherSite(ctx, agents, other, watch.URLsLike(now.Members[0].Value.APIURL, hosts))
 }
 
 // DemotionResult is the output of demote-cluster -o json. The JSON format is stable.
@@ -148,10 +172,15 @@ func (r *DemotionResult) Text() string {
 
 // DemoteCluster turns the cluster into a standby cluster. After the confirmation, it calls setSource,
 // which may change the address of the source cluster and wait for the nodes to apply it.
-func DemoteCluster(ctx context.Context, s *task.Session, o *admin.Operator, options ClusterOptions, setSource func(timeout time.Duration) (changed bool, err error)) (*DemotionResult, error) {
+func DemoteCluster(ctx context.Context, s *task.Session, cfg *config.Config, o *admin.Operator, options ClusterOptions, setSource func(timeout time.Duration) (changed bool, err error)) (*DemotionResult, error) {
 	before, err := s.Records(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if !options.AllowLoss {
+		if err := checkSuccessor(ctx, cfg, before); err != nil {
+			return nil, err
+		}
 	}
 	stop := nodeadmin.AnnounceStop(ctx, s, "")
 	note := fmt.Sprintf("%s will stop accepting writes. If the other cluster has its own primary, data that only %[1]s has will be discarded.", s.Cluster)

@@ -212,7 +212,7 @@ func (in *Installer) joinOthers(ctx context.Context, cluster Cluster, self Node,
 	switch {
 	case !in.Place.Managed(ctx): // The operator has yet to start the nodes.
 	case clones: // That can take hours.
-		in.Sayf("the nodes of cluster %s are cloning the other site; to wait for them, run pghad wait", cluster.Name)
+		in.Sayf("the nodes of cluster %s clone the other site in the background; to wait for them, run pghad wait", cluster.Name)
 	default:
 		if err := in.AwaitNodes(ctx, cluster.Nodes); err != nil {
 			return task.Failed(err)

@@ -112,14 +112,15 @@ func checkHosts(hosts []string) error {
 
 // splitByCluster divides certificates into the CAs that pghad has created for a cluster, and the rest.
 func splitByCluster(trusted, cluster string) (own, rest string) {
+	var matching, others []byte
 	for _, cert := range readCertificates(trusted) {
 		if isAuthorityOf(cert, cluster) {
-			own += string(certs.Encode(cert))
+			matching = append(matching, certs.Encode(cert)...)
 		} else {
-			rest += string(certs.Encode(cert))
+			others = append(others, certs.Encode(cert)...)
 		}
 	}
-	return own, rest
+	return string(matching), string(others)
 }
 
 // isOutdated reports whether the file would bring back a CA that the other site has replaced, or would

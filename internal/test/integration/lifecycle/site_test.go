@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/test/integration/traffic"
 	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
+	"github.com/pghad/pghad/internal/timectx"
 	"github.com/pghad/pghad/internal/warn"
 )
 
@@ -160,6 +161,14 @@ func (s *twoSites) switchSites() {
 func (s *twoSites) rotateCredentials() {
 	const heading = "Changing credentials or hosts"
 	s.typeLine(s.authority, "sudo pghad rotate passwords --ssh")
+	s.until("the standby site to notice its outdated password", func() error {
+		if view, err := s.list(s.standby[0]); err != nil || view.Health.Healthy {
+			return errors.Join(err, errors.New("it is healthy"))
+		}
+		return nil
+	})
+	s.check(timectx.Pause(s.t.Context(), 2*time.Second)) // The other agents read the records once a second.
+	s.typeLine(s.authority, "sudo pghad demote-cluster --yes; test $? = 1")
 	s.documented(s.nodes[1], heading, "site export")
 	s.typeLine(s.nodes[1], "scp orders.site 10.0.0.22: && rm orders.site")
 	s.documented(s.standby[1], heading, "site import")
