@@ -131,7 +131,7 @@ func (s Sites) Import(ctx context.Context, site *Site) (*SiteResult, error) {
 	case site.New != nil:
 		return nil, task.Usage(errors.New("the file is from pghad site add; use it with pghad init --from-site"))
 	case site.Cluster == issuer.Cluster.Name:
-		return nil, task.Usage(errors.New("the file is from a cluster with this cluster's name; import it at the other site"))
+		return nil, task.Refused(errors.New("the file is from a cluster with this cluster's name; import it at the other site"))
 	case other != "" && other != site.Cluster:
 		return nil, task.Refused(fmt.Errorf("the file is from cluster %s, but the other site is %s", site.Cluster, other))
 	case other == "" && site.SystemID != records.Initialize.Value: // Its nodes would become superusers here.

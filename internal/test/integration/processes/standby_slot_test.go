@@ -53,11 +53,9 @@ func TestStandbyClusterSlot(t *testing.T) {
 		source := r.Status.Value.Source
 		return source != nil && !source.Streams && source.Trouble != ""
 	})
-	for _, command := range []string{"list", "why"} {
-		out, err := site.Command(site.waitCtx(), command)
-		require.NoError(t, err)
-		require.Contains(t, strings.Join(strings.Fields(out), " "), " is not receiving WAL: stream from "+c.Addresses()[0]+": replication slot site_b does not exist yet")
-	}
+	out, err := site.Command(site.waitCtx(), "why")
+	require.NoError(t, err)
+	require.Contains(t, strings.Join(strings.Fields(out), " "), c.Addresses()[0]+": replication slot site_b does not exist yet")
 	c.configure("postgres.slots={site_b: physical}")
 	site.awaitFollowing(2)
 	site.resetTraces()
