@@ -259,11 +259,6 @@ func (r *results) writeWitness(text *report) {
 		slices.Max(seriesOf(runs, func(m measured) float64 { return float64(m.WitnessMemory) }))/(1<<20))
 }
 
-// idleWithStore compares the systems with a store member on each node.
-//
-//go:embed idle.txt
-var idleWithStore string
-
 func (r *results) writeIdle(text *report) {
 	var rows [][]string
 	for _, c := range contenders(sectionDowntime) {
@@ -290,7 +285,6 @@ func (r *results) writeIdle(text *report) {
 		return
 	}
 	text.heading("## Idle resource usage")
-	text.WriteString(idleWithStore + "\n")
 	text.table([]string{"System", "Each node", "Separate store", "Runs"}, rows)
 	text.paragraphf(`These are means of the memory and of the share of one core, over consecutive runs on a new cluster. A node
 		excludes its PostgreSQL server, and for pghad it includes the guard and the store member. Memory is the proportional set
