@@ -92,7 +92,7 @@ func compareSites(cfg *config.Config, other watch.Report, isPrimary bool) (warni
 	missing := slices.DeleteFunc(slices.Clone(site.Hosts), func(host string) bool { return slices.Contains(listed, host) })
 	switch {
 	case len(missing) > 0:
-		warnings = append(warnings, warn.OtherSite.Newf("standby_cluster.hosts lacks %s of site %s; set it with pghad edit-config", strings.Join(missing, ", "), name))
+		warnings = append(warnings, warn.OtherSite.Newf("standby_cluster.hosts lacks %s of site %s; %s", strings.Join(missing, ", "), name, importHint))
 	case isPrimary && site.Standby && !site.Streams:
 		warnings = append(warnings, warn.OtherSite.Newf("site %s is not receiving WAL; run pghad why there", name))
 	}
