@@ -111,7 +111,24 @@ tests:
             exp_annotations:
               summary: orders has 2 primaries
               runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#two-primaries
-              description: More than one node reports that it is the primary, or two clusters have the same name.
+              description: More than one node reports that it is the primary, both sites have one, or two clusters have the same name.
+
+  - name: both sites accept writes
+    interval: 15s
+    input_series:
+      - {series: 'patroni_primary{scope="orders",name="a"}', values: 1x20}
+      - {series: 'pghad_health_warnings{scope="orders",name="a",code="both_sites_write"}', values: 1x20}
+      - {series: 'patroni_primary{scope="stock",name="a"}', values: 1x20}
+      - {series: 'pghad_health_warnings{scope="stock",name="a",code="both_sites_write"}', values: 0x20}
+    alert_rule_test:
+      - alertname: PghadTwoPrimaries
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {scope: orders, severity: critical}
+            exp_annotations:
+              summary: orders has 2 primaries
+              runbook_url: https://github.com/pghad/pghad/blob/main/docs/runbooks.md#two-primaries
+              description: More than one node reports that it is the primary, both sites have one, or two clusters have the same name.
 
   - name: the store becomes unavailable
     interval: 15s
