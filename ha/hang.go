@@ -54,7 +54,7 @@ func (l *leader) armHangDetector(serves, mayHandOver bool) {
 
 // watchForHang abandons the write lease if the server hangs. It returns when the term ends.
 func (l *leader) watchForHang(term *activeTerm) {
-	for {
+	for term.ctx.Err() == nil { // The select would choose at random if a wakeup is pending too.
 		select {
 		case <-term.hang.overdue:
 		case <-term.ctx.Done():
@@ -170,7 +170,7 @@ func (c *comparison) note(began time.Time, found progress) {
 
 // watch runs the requested checks until ctx is done.
 func (c *comparison) watch(ctx context.Context) {
-	for {
+	for ctx.Err() == nil { // The select would choose at random if a request is pending too.
 		select {
 		case <-c.asked:
 		case <-ctx.Done():
