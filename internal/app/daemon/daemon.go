@@ -262,7 +262,7 @@ func (a *agent) runNode(ctx context.Context, start startConfig, peerAPI *peerAPI
 			preflight.ExposureWarnings(changes.current.Load(), a.store, at.Host))
 	}
 	parts.Events = opts.Extensions.events(changes.notifyRecord)
-	parts.Effects = start.grace.DelayElections(run.YieldBootstrap(ctx, cfg, start.grace, systemd.effects()))
+	parts.Effects = run.YieldToRestore(ctx, cfg, start.grace, systemd.effects())
 	parts.Policy = opts.Extensions.policy(run.Policy(ctx, cfg))
 	node, collector, err := metrics.NewNode(parts)
 	if err == nil {

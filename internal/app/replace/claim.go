@@ -30,14 +30,16 @@ func claimKey(keys record.Keys) string { return keys.Generation() + "/claim" }
 // claim: the cluster may be accepting commits, so the replacement must become void instead.
 func hasLivePrimary(status ha.NodeStatus) bool { return status.Term != 0 || status.Server.Streams() }
 
-// ClaimGrace delays the first election or bootstrap after the embedded store has become available.
-// All agents reach the store at about the same time, and the vote of the last primary decides an
-// election by itself. Without the delay, either could make a restore void before the restored node
-// has had a chance to take the claim.
+// ClaimGrace delays the first term after the embedded store has become available. All agents reach
+// the store at about the same time, and the last primary needs no other node to start a term. Without
+// the delay, it could make a restore void before the restored node has had a chance to take the claim.
 type ClaimGrace struct {
 	period time.Duration
 	over   chan struct{}
-	cancel context.CancelFunc
+	// halfOver ends the wait of a primary that resumes its leadership. It must come ahead of the other
+	// nodes' elections, which would empty its unlogged tables.
+	halfOver chan struct{}
+	cancel   context.CancelFunc
 }
 
 const (
@@ -51,23 +53,29 @@ const (
 // StartClaimGrace starts to wait for the store. There is no grace period if the store is external or
 // is already available. The caller must call Stop.
 func StartClaimGrace(ctx context.Context, cfg *config.Config, store dcs.Store) *ClaimGrace {
-	g := &ClaimGrace{period: min(maxClaimGrace, cfg.Timing.TTL/4), over: make(chan struct{})}
+	g := &ClaimGrace{period: min(maxClaimGrace, cfg.Timing.TTL/4), over: make(chan struct{}), halfOver: make(chan struct{})}
 	ctx, g.cancel = context.WithCancel(ctx)
 	go func() {
-		defer close(g.over)
-		for began := time.Now(); cfg.DCS.Type == config.StoreEmbedded; {
-			if _, err := stores.ReadRecords(ctx, cfg, store); err == nil {
-				if time.Since(began) > availableStoreLatency {
-					_ = timectx.Pause(ctx, g.period) // only fails during a shutdown
-				}
-				return
-			}
-			if timectx.Pause(ctx, recordPollInterval) != nil {
-				return
-			}
+		var half time.Duration
+		if cfg.DCS.Type == config.StoreEmbedded && awaitStore(ctx, cfg, store) > availableStoreLatency {
+			half = g.period / 2
+		}
+		for _, end := range []chan struct{}{g.halfOver, g.over} {
+			_ = timectx.Pause(ctx, half) // only fails during a shutdown
+			close(end)
 		}
 	}()
 	return g
+}
+
+// awaitStore blocks until the store responds or ctx is done, and returns how long that took.
+func awaitStore(ctx context.Context, cfg *config.Config, store dcs.Store) time.Duration {
+	began := time.Now()
+	for {
+		if _, err := stores.ReadRecords(ctx, cfg, store); err == nil || timectx.Pause(ctx, recordPollInterval) != nil {
+			return time.Since(began)
+		}
+	}
 }
 
 // Stop ends the grace period.
@@ -76,25 +84,12 @@ func (g *ClaimGrace) Stop() {
 	<-g.over
 }
 
-// wait blocks until the grace period is over, but for no longer than its length.
-func (g *ClaimGrace) wait() {
+// wait blocks until end, one of the grace period's channels, is closed, but for no longer than the period.
+func (g *ClaimGrace) wait(end <-chan struct{}) {
 	select {
-	case <-g.over:
+	case <-end:
 	case <-time.After(g.period):
 	}
-}
-
-// DelayElections returns hooks that also block the start of an election during the grace period. If
-// the claim is taken in the meantime, the node is stopped, which cancels the election.
-func (g *ClaimGrace) DelayElections(effects ha.Effects) ha.Effects {
-	before := effects.Before
-	effects.Before = func(name string) {
-		if name == "election/open" {
-			g.wait()
-		}
-		before(name)
-	}
-	return effects
 }
 
 const recordPollInterval = 500 * time.Millisecond
@@ -130,22 +125,38 @@ func restoringNode(ctx context.Context, cfg *config.Config, store dcs.Store) str
 	return pending.Node
 }
 
-// YieldBootstrap returns hooks that stop the node instead of letting it create the cluster while a
-// restore is pending. With a hand-written configuration, only the store distinguishes a disaster
-// from the first start.
-func (o *Run) YieldBootstrap(ctx context.Context, cfg *config.Config, grace *ClaimGrace, effects ha.Effects) ha.Effects {
+// YieldToRestore returns hooks that keep the node from starting a term ahead of a pending restore.
+func (o *Run) YieldToRestore(ctx context.Context, cfg *config.Config, grace *ClaimGrace, effects ha.Effects) ha.Effects {
 	before := effects.Before
 	effects.Before = func(name string) {
-		if name == "bootstrap/init" && cfg.BootstrapFrom != config.FromExisting { // Clients wait for an adoption.
-			grace.wait()
-		}
-		creates := strings.HasPrefix(name, "bootstrap/") || name == "standby/found"
-		if creates && restoringNode(ctx, cfg, o.store) != "" {
+		if o.effectMustYield(ctx, cfg, grace, name, o.node.Status) {
 			o.StopNode(ErrReplaced) // cancels the context of the effect
 		}
 		before(name)
 	}
 	return effects
+}
+
+// effectMustYield waits out the grace period if the effect would start a term, and reports whether the
+// node must stop instead of performing it.
+func (a *Agent) effectMustYield(ctx context.Context, cfg *config.Config, grace *ClaimGrace, effect string, status func() ha.NodeStatus) bool {
+	switch {
+	case effect == "election/open":
+		grace.wait(grace.over)
+		return false // The watch stops the node if there is a claim, which cancels the election.
+	case effect == "office/return" && !status().Server.IsPrimary():
+		// A stopped primary resumes with one transaction, which would come before the watch can stop it.
+		grace.wait(grace.halfOver)
+		return claimHolder(ctx, cfg, a.store) != ""
+	case strings.HasPrefix(effect, "bootstrap/") || effect == "standby/found":
+		if effect == "bootstrap/init" && cfg.BootstrapFrom != config.FromExisting { // Clients wait for an adoption.
+			grace.wait(grace.over)
+		}
+		// With a hand-written configuration, only the store distinguishes a disaster from the first start.
+		return restoringNode(ctx, cfg, a.store) != ""
+	default:
+		return false
+	}
 }
 
 // awaitClaimRelease blocks while restoringNode names a node, unless a restore starts on this node.
