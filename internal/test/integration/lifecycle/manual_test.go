@@ -122,6 +122,7 @@ func (o *operator) followInstallation() {
 	for _, n := range []*node{db4, w} {
 		o.run(db1, n.name+"=")
 		o.nodes = append(o.nodes, n)
+		o.run(db1, "pghad wait")
 		o.awaitHealthy()
 	}
 	before := o.must(db2, "cat", "/etc/pghad/node.crt")
