@@ -34,7 +34,8 @@ var notRun = map[string]string{
 	"sudo pghad promote-cluster":                "it needs a standby cluster, which the process tests cover",
 	"go install":                                "it is the name of another way to install pghad, not a complete command",
 
-	"sudo pghad install-module": "the package contains the module",
+	"sudo dpkg --configure pghad": "it needs a failed installation, which the test of the package covers",
+	"sudo pghad install-module":   "the package contains the module",
 	"go run -exec sudo github.com/pghad/pghad/pg/module/install /usr/lib/postgresql/18/bin": "it is for programs that import the library",
 }
 

@@ -280,11 +280,21 @@ func (o *operator) followNodeChanges() {
 	db1, db2, db3 := o.createCluster()
 	o = o.in("operations.md: Managing nodes")
 	adding := o.in("operations.md: Adding a node or renewing a certificate")
-	enroll := func(reader *operator, n *node, bundleCommand string) {
-		reader.run(db1, bundleCommand, " --ssh", "") // followInstallation covers --ssh
-		o.typeLine(db1, fmt.Sprintf("scp %s.bundle %s: && rm %[1]s.bundle", n.name, n.address))
+	join := func(n *node) {
+		if n != db1 {
+			o.typeLine(db1, fmt.Sprintf("scp %s.bundle %s: && rm %[1]s.bundle", n.name, n.address))
+		}
 		o.run(n, "pghad join", "NODE", n.name)
 		o.typeLine(n, "rm "+n.name+".bundle")
+	}
+	move := func(n *node, address string) {
+		host, _ := n.machine.(*container) // the manual needs systemd
+		host.address, n.address = address, address
+		o.check(host.assign(o.t.Context()))
+	}
+	enroll := func(reader *operator, n *node, bundleCommand string) {
+		reader.run(db1, bundleCommand, " --ssh", "") // followInstallation covers --ssh
+		join(n)
 		o.started(n)
 		o.verifyLedger()
 	}
@@ -304,9 +314,7 @@ func (o *operator) followNodeChanges() {
 	db3 = o.installHost("db3", 23)
 	enroll(o, db3, "bundle db3=")
 
-	host, _ := db2.machine.(*container) // the manual needs systemd
-	host.address, db2.address = "10.0.0.22", "10.0.0.22"
-	o.check(host.assign(o.t.Context()))
+	move(db2, "10.0.0.22")
 	enroll(o, db2, "bundle db2")
 
 	o.survive(db3)
@@ -318,6 +326,20 @@ func (o *operator) followNodeChanges() {
 		return nil
 	})
 	o.run(db1, "remove db3")
+	o.verifyLedger()
+
+	moved := []*node{db1, db2, w}
+	for _, n := range moved {
+		o.cutPower(n)
+	}
+	for i, n := range moved {
+		move(n, fmt.Sprintf("10.0.0.%d", 111+i))
+	}
+	o.boot(moved...)
+	o.run(db1, "readdress", "10.8.0.", "10.0.0.1", "db3", w.name) // The test has one network.
+	for _, n := range moved {
+		join(n)
+	}
 	o.verifyLedger()
 }
 
