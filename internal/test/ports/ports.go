@@ -92,8 +92,10 @@ func probePort(port int) error {
 	if err != nil {
 		return err
 	}
+	// On Linux, package os forks once without the lock. With this option, that child's copy blocks no server.
+	reuse := syscall.SetsockoptInt(socket, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1)
 	err = syscall.Bind(socket, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}, Port: port})
-	return errors.Join(err, syscall.Close(socket))
+	return errors.Join(reuse, err, syscall.Close(socket))
 }
 
 // firstEphemeralPort returns the first port of the kernel's ephemeral range.
