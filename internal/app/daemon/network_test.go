@@ -3,14 +3,18 @@ package daemon
 import (
 	"bytes"
 	"context"
+	"errors"
 	"log/slog"
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/app/localnode"
+	"github.com/pghad/pghad/internal/app/sdnotify"
 )
 
 // TestAwaitNetwork verifies that awaitNetwork retries temporary errors and logs only one warning.
@@ -34,4 +38,24 @@ func TestAwaitNetwork(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	require.ErrorIs(t, awaitNetwork(ended, logger, func() error { return localnode.NetworkPending(mistake) }), context.Canceled)
+}
+
+// TestMissingAddressReleasesBoot verifies that only a long wait tells systemd that the agent has started.
+func TestMissingAddressReleasesBoot(t *testing.T) {
+	messages := fakeSystemd(t, "")
+	logger := slog.New(slog.DiscardHandler)
+	for reason, wait := range map[string]time.Duration{"slow": networkBootDelay / 2, "moved": networkBootDelay + 2*networkRetryInterval} {
+		synctest.Test(t, func(t *testing.T) {
+			available := time.Now().Add(wait)
+			require.NoError(t, awaitNetwork(t.Context(), logger, func() error {
+				if time.Now().Before(available) {
+					return localnode.NetworkPending(errors.New(reason))
+				}
+				return nil
+			}))
+		})
+	}
+	sdnotify.Send(t.Context(), logger, "END")
+	require.Equal(t, "READY=1\nSTATUS=waiting for the network: moved", <-messages)
+	require.Equal(t, "END", <-messages)
 }
