@@ -32,7 +32,7 @@ var upgradeCommand = []string{"upgrade", "--to", "18", "--yes"}
 // transaction that makes it take effect.
 var (
 	stepsBefore = []string{"draining the clients", "running pg_upgrade", "Restoring global objects", "Linking user relation files", "putting the new data in place"}
-	stepsAfter  = []string{"replaced the cluster's data", "until a replica has the upgraded data"}
+	stepsAfter  = []string{"replaced the cluster's data", "until a replica has the data"}
 )
 
 // startOld starts a cluster on the old version whose hosts also have the new one.
