@@ -66,7 +66,7 @@ func (c *cluster) awaitSlot(node, name string, there bool) {
 
 // TestCascadingReplicaAndPermanentSlots verifies that new nodes clone from a replica tagged
 // clonefrom. A node tagged replicatefrom streams from that replica, stays out of the quorum, and
-// switches to a surviving node when its source fails. Permanent slots survive a failover.
+// switches to a surviving node when its source fails. Physical slots survive a failover.
 func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
@@ -132,7 +132,6 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	require.NotEqual(t, "d", leader)
 	c.awaitUpstream("d", "b")
 	require.NoError(t, c.sql(leader, "INSERT INTO t VALUES (2)"))
-	c.awaitSlot(leader, "changes", true)
 	from, err := pg.ParseLSN(c.slot(leader, "receiver"))
 	require.NoError(t, err)
 	wanted, err := pg.ParseLSN(read)
@@ -141,6 +140,7 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 
 	start("a")
 	c.await("a healthy cluster", func(r stored.Cluster) bool { return r.Leader.Holder == leader && counted(r) })
+	c.awaitSlot(leader, "changes", synchronized) // A slot that was created again would hide a gap from its consumer.
 	c.awaitSlot("a", "changes", synchronized)
 	require.Len(t, copied.of("d"), 1, "d should be cloned only once")
 	var rows int

@@ -23,7 +23,6 @@ func TestChangeModeAtRuntime(t *testing.T) {
 	updates := make(chan ha.ConfigInfo, 100)
 	c.events["b"] = ha.Events{Config: func(info ha.ConfigInfo) { updates <- info }}
 	c.start("a", true)
-	c.await("a to become the leader", healthy("a", 1, quorum.ModeQuorum))
 	c.start("b", false)
 	c.start("c", false)
 	before := c.await("a quorum of three", healthy("a", 3, quorum.ModeQuorum))

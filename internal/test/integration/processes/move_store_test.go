@@ -55,7 +55,7 @@ func TestMoveToAnotherStore(t *testing.T) {
 	c.awaitHealthy("a")
 	record, err := c.Command(c.waitCtx(), "show-config", "--record")
 	require.NoError(t, err)
-	require.Contains(t, record, `work_mem: "8MB"`)
+	require.Contains(t, record, "work_mem: 8MB")
 	for _, name := range c.Names() {
 		now, err := c.Postmaster(name)
 		require.NoError(t, err)

@@ -113,9 +113,9 @@ func TestPrimaryLostOfTwo(t *testing.T) {
 	c.check("b")
 }
 
-// TestAgentOfTheWinnerKilled (scenario 24) kills the election winner's agent during promotion. The
-// winner must become the primary, unless its promotion had begun. The restarted agent then stops
-// the server (see docs/protocol.md), and the other replica may win the next election.
+// TestAgentOfTheWinnerKilled (scenario 24) kills the election winner's agent during promotion.
+// Either replica may become the primary, because a winner that has never served is an impaired voter.
+// Only a server whose promotion had begun is stopped (see docs/protocol.md), and may need a copy.
 func TestAgentOfTheWinnerKilled(t *testing.T) {
 	t.Parallel()
 	prove.Only(t, "faults")
@@ -131,10 +131,10 @@ func TestAgentOfTheWinnerKilled(t *testing.T) {
 	leader := c.awaitLeader("a")
 	require.NoError(t, c.StartNode("a"))
 	c.awaitHealthy(leader)
-	if leader != winner {
-		pid, err := c.Postmaster(winner)
-		require.NoError(t, err)
-		require.NotEqual(t, c.servers[winner], pid, "%s was replaced although its server kept running", winner)
+	pid, err := c.Postmaster(winner)
+	require.NoError(t, err)
+	if pid == c.servers[winner] {
+		c.requireNotCopied(winner)
 	}
 	c.requireNotCopied(c.other("a", winner))
 	c.check(leader)
