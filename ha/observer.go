@@ -43,6 +43,7 @@ type observation struct {
 	storeErr  error
 	fromCache bool // the records came from the watch, not from a read; see idleCache
 	server    pg.Status
+	sampledAt time.Time // by the wall clock, when server was read
 	data      role.Data
 	disk      pg.OnDisk // valid only if data is present and no server is running
 	diskErr   error     // why disk could not be read
@@ -100,6 +101,7 @@ func (o *observer) observe(ctx context.Context, idle bool) observation {
 		status = pg.Status{Process: pg.ProcessRunning, Health: pg.HealthUnknown, Role: pg.RoleUnknown, Err: err.Error()}
 	}
 	v.server = status
+	v.sampledAt = o.cfg.Wall()
 	v.data = role.DataPresent
 	if v.server.Ended() {
 		v.disk, v.data, v.diskErr = o.onDisk(ctx)

@@ -22,6 +22,7 @@ type View struct {
 	Wall         time.Time
 	Name         string
 	Server       pg.Status
+	Sampled      time.Time // when Server was read; a store that does not respond delays Wall
 	PromisedTerm uint64
 	Records      *stored.Cluster // nil unless the store is available and current
 }
@@ -47,7 +48,7 @@ func (t *Tracker) Observe(v View) {
 		t.readStatus(v)
 	}
 	if t.receivesCommits(v) || t.findsServingPrimary(v.Server) {
-		t.noteOthersWrite(v.Wall)
+		t.noteOthersWrite(v.Sampled)
 	}
 	t.received = v.Server.Received
 	if v.Records != nil && !t.wasPrimary {

@@ -24,6 +24,7 @@ type node struct {
 	promise uint64
 	records stored.Cluster
 	cutOff  bool // from the store
+	delay   int  // the seconds that a read of the store takes
 }
 
 func newStandby() *node {
@@ -44,7 +45,7 @@ func (n *node) pass(seconds int, wal pg.LSN) {
 	for range seconds {
 		n.now++
 		n.server.Received += wal
-		view := outage.View{Wall: second(n.now), Name: "b", Server: n.server, PromisedTerm: n.promise, Records: &n.records}
+		view := outage.View{Wall: second(n.now), Name: "b", Server: n.server, Sampled: second(n.now - n.delay), PromisedTerm: n.promise, Records: &n.records}
 		if n.cutOff {
 			view.Records = nil
 		}
@@ -64,6 +65,7 @@ func TestLastWriteOfAnotherNode(t *testing.T) {
 	}{
 		"the standby receives WAL":     {func(n *node) { n.pass(5, 1) }, 5},
 		"it does so without the store": {func(n *node) { n.pass(1, 1); n.cutOff = true; n.pass(60, 1) }, 61},
+		"the store times out":          {func(n *node) { n.pass(5, 1); n.cutOff, n.delay = true, 2; n.now += 2; n.pass(1, 1) }, 6},
 		"every host has restarted":     {func(n *node) { n.now = 100 }, 0},
 		"the standby has no stream":    {func(n *node) { n.pass(5, 0); n.publish(5) }, 5},
 		"the leader's clock is behind": {func(n *node) { n.pass(5, 0); n.publish(-3600) }, 5},
