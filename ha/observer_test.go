@@ -123,7 +123,7 @@ func TestIdleNodeReportsCurrentRecords(t *testing.T) {
 	o := &observer{env: &env{keys: keys, memory: local, locker: idleLocker(t), cfg: NodeConfig{
 		Name: "b", Store: memory.New(memory.Config{Clock: now}).Client("b"), Reader: stored.NewReader(keys),
 		Postgres: statusOnlyServer{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive}},
-		Clock:    now, Timing: timing, Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),
+		Clock:    now, Wall: now.Now, Timing: timing, Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),
 	}}}
 	require.False(t, o.observe(t.Context(), false).fromCache)
 
