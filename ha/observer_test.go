@@ -70,7 +70,7 @@ func TestObservingWritesNothing(t *testing.T) {
 	require.NoError(t, err)
 	server := statusOnlyServer{status: pg.Status{Process: pg.ProcessRunning, Health: pg.HealthAlive, Role: pg.RolePrimary, Timeline: 5}}
 	o := &observer{env: &env{keys: keys, memory: local, locker: idleLocker(t), cfg: NodeConfig{
-		Name: "b", Store: store, Postgres: server, Reader: stored.NewReader(keys), Clock: clock.New(), Timing: Timing{}.Defaults(),
+		Name: "b", Store: store, Postgres: server, Reader: stored.NewReader(keys), Clock: clock.New(), Wall: time.Now, Timing: Timing{}.Defaults(),
 		Rand: zeros{}, Logger: slog.New(slog.DiscardHandler),
 	}}}
 
