@@ -10,7 +10,13 @@ import (
 
 // observeOutage passes an observation to package outage, in any role.
 func (l *leader) observeOutage(v observation) {
-	view := outage.View{Wall: l.cfg.Wall(), Name: l.cfg.Name, Server: v.server, Sampled: v.sampledAt, PromisedTerm: l.memory.State().Pledge}
+	view := outage.View{
+		Wall:         l.cfg.Wall(),
+		Name:         l.cfg.Name,
+		Server:       v.server,
+		Sampled:      v.sampledAt,
+		PromisedTerm: l.memory.State().Pledge,
+	}
 	if v.storeIsCurrent() {
 		view.Records = &v.records
 	}

@@ -40,7 +40,8 @@ func TestAwaitNetwork(t *testing.T) {
 	require.ErrorIs(t, awaitNetwork(ended, logger, func() error { return localnode.NetworkPending(mistake) }), context.Canceled)
 }
 
-// TestMissingAddressReleasesBoot verifies that only a long wait tells systemd that the agent has started.
+// TestMissingAddressReleasesBoot verifies that the agent reports readiness to systemd if its address
+// stays missing, but not if the network is merely slow to start.
 func TestMissingAddressReleasesBoot(t *testing.T) {
 	messages := fakeSystemd(t, "")
 	logger := slog.New(slog.DiscardHandler)

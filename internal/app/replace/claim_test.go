@@ -39,9 +39,9 @@ func TestResumeYieldsToRestore(t *testing.T) {
 		claimed bool // shortly after the store has become available
 		yields  bool
 	}{
-		"no restore":               {},
-		"a restore":                {claimed: true, yields: true},
-		"the primary has not quit": {server: running, claimed: true},
+		"no restore":             {},
+		"a restore":              {claimed: true, yields: true},
+		"the primary is running": {server: running, claimed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
