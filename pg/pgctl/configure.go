@@ -58,6 +58,7 @@ func (c *configuration) change(ctx context.Context, edit func(*conf.State)) erro
 
 // reload signals the server to reload its configuration. It does not wait.
 func (c *configuration) reload(server *postmaster) error {
+	defer server.sessionCheck.noteReload()
 	return c.cfg.effects.Run("reload", func() error { return server.Signal(syscall.SIGHUP) })
 }
 

@@ -190,13 +190,15 @@ func TestInterruptedLegacyRewind(t *testing.T) {
 }
 
 // TestOverriddenDuringAChange verifies that a setting that is overridden in the middle of a change
-// is restored by that change, even if the override makes new sessions hang.
+// is restored by that change, even if the override makes new sessions hang, including the one that
+// tests them.
 func TestOverriddenDuringAChange(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
 	var override func()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		cfg.Timeouts().Connect, cfg.Timeouts().Reload = 2*time.Second, testTimeout/2
+		// The change gives up before a test of sessions that hangs would be repeated without a reload.
+		cfg.Timeouts().Connect, cfg.Timeouts().Reload = 3*time.Second, 8*time.Second
 		cfg.Hooks().After = func(name string) {
 			if name == "reload" && armed.Swap(false) {
 				override()
@@ -213,6 +215,10 @@ func TestOverriddenDuringAChange(t *testing.T) {
 		a.await("the postmaster reloads the override", func() bool {
 			results, err := client.Exec(t.Context(), "SHOW pre_auth_delay").ReadAll()
 			return err == nil && string(results[0].Rows[0][0]) == "1min"
+		})
+		a.await("the test of sessions hangs", func() bool {
+			a.CheckSessions()
+			return a.SessionFailure().Code == pg.SessionTimeout
 		})
 	}
 	armed.Store(true)
