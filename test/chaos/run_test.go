@@ -75,7 +75,7 @@ at 12.5s lose-state leader for 12s`)
 	require.Positive(t, found.Injections["namesake"])
 	transcript, err := os.ReadFile(filepath.Join(dir, "transcript.log"))
 	require.NoError(t, err)
-	require.Contains(t, string(transcript), "has lost its state and preserves its data")
+	require.Regexp(t, `preserves its data .*no record of where this data came from.*running pghad reinit`, string(transcript))
 }
 
 // TestImpossibleFault verifies that a fault that can never be injected fails the run, even with
