@@ -190,14 +190,15 @@ func TestInterruptedLegacyRewind(t *testing.T) {
 }
 
 // TestOverriddenDuringAChange verifies that a setting that is overridden in the middle of a change
-// is restored by that change, even if the override makes new sessions hang, including the one that
-// tests them.
+// is restored by that change, even if the override makes new sessions hang, including the
+// controller's own test login.
 func TestOverriddenDuringAChange(t *testing.T) {
 	t.Parallel()
 	var armed atomic.Bool
 	var override func()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
-		// The change gives up before a test of sessions that hangs would be repeated without a reload.
+		// Reload is shorter than the usual wait for the next test login, so the change succeeds only
+		// if a reload shortens that wait.
 		cfg.Timeouts().Connect, cfg.Timeouts().Reload = 3*time.Second, 8*time.Second
 		cfg.Hooks().After = func(name string) {
 			if name == "reload" && armed.Swap(false) {
