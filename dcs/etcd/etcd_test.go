@@ -15,6 +15,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -237,6 +238,7 @@ func TestServerLimits(t *testing.T) {
 // TestConfiguredLimits uses servers with higher and lower limits than the defaults.
 func TestConfiguredLimits(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	large := testbed.StartEtcd(t, "--max-txn-ops=300", "--max-request-bytes=4194304")
 	s := open(t, etcd.Config{Endpoints: large.Endpoints(), MaxTxnOps: 300, MaxRequestBytes: 4 << 20})
 	_, err := s.Commit(t.Context(), writes(300))

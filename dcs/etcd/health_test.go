@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/internal/storeinfo"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -78,6 +79,7 @@ func TestHealth(t *testing.T) {
 // TestHealthOfFullServer verifies the warning from a real server that has exceeded its quota.
 func TestHealthOfFullServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartEtcd(t, "--quota-backend-bytes=2000000")
 	s := open(t, etcd.Config{Endpoints: server.Endpoints()})
 	require.Empty(t, health(t, s, "/"))

@@ -247,6 +247,7 @@ func sleep(t *testing.T, d time.Duration) {
 // TestListMembers verifies that Members judges each member, whether or not it is an endpoint.
 func TestListMembers(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	c := testbed.StartEtcdCluster(t, testbed.EtcdConfig{Binary: testbed.NeedEtcd(t)}, 3)
 	leader, others, err := c.Leader(t.Context())
 	require.NoError(t, err)

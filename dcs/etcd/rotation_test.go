@@ -15,6 +15,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/internal/certs"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -61,6 +62,7 @@ func (h *held) requireIntact(value string) {
 // server first.
 func TestPasswordChanges(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartEtcd(t)
 	enableAuth(t, server)
 	change := func(password string) {

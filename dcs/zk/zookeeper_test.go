@@ -145,6 +145,7 @@ func TestFrozenServer(t *testing.T) {
 // ZooKeeper disallows or reserves their names.
 func TestChroots(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartZooKeeper(t, longSessions)
 	keys := []string{
 		"/k", "/zookeeper", "/zookeeper/quota", "/zookeeper/a/b", "/a b/c", "/a:b/%41/c:d", "/x/y/:", "/x/y/:/:", "/x/y/z", "/x/y",
@@ -235,6 +236,7 @@ func TestGuardsDetectRecreation(t *testing.T) {
 // not make a valid guard fail.
 func TestGuardsAndCreationsInOneFolder(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	cfg := sharedServerConfig(t)
 	holder := open(t, cfg)
 	token, err := dcs.Create(t.Context(), holder, "/a/b/lock", nil, "")
@@ -533,6 +535,7 @@ func leftovers() []string {
 // the store accepts.
 func TestSessionBuffers(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	s := open(t, zk.Config{Servers: []string{testbed.StartZooKeeper(t).Address()}})
 	session, err := s.NewSession(t.Context(), 30*time.Second)
 	require.NoError(t, err)

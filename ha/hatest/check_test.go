@@ -9,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -27,6 +28,7 @@ func plainNode(modify func(*ha.NodeConfig)) func(context.Context, Env, Plan) err
 
 func TestCheckAcceptsAnyClusterName(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	Check(t, Simulation{Seeds: 2, Agent: plainNode(func(cfg *ha.NodeConfig) { cfg.Namespace = "shop" })})
 }
 

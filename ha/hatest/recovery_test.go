@@ -6,11 +6,13 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // TestInterventions verifies that the simulated operator acts only if the nodes cannot recover by
 // themselves, and that the result counts each action.
 func TestInterventions(t *testing.T) {
+	prove.OnlyExhaustive(t)
 	const settings = `seed 1
 nodes 3
 clients 1 every=800ms

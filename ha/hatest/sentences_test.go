@@ -10,6 +10,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // statusLog records the status messages of each node in a run.
@@ -41,6 +42,7 @@ func (s *statusLog) agent(p hatest.Plan) hatest.Agent {
 // TestStatusMessages verifies that a node reports what it is waiting for in each state, and what an
 // operator can do about it. The messages of role.Decide are tested in package role.
 func TestStatusMessages(t *testing.T) {
+	prove.OnlyExhaustive(t)
 	for _, c := range []struct{ state, incidents, node, want string }{
 		{"primary without members", "at 20s crash leader for 60s\nat 20s crash c for 20s", "b", "lead: not accepting connections until 1 of the quorum members have flushed WAL up to "},
 		{"a voter", "at 20s crash leader for 40s\nat 20s crash c for 30s", "b", "elect: 1 of 2 required votes (each commit is on 2 of 3 nodes); missing: a, c"},

@@ -27,7 +27,7 @@ import (
 
 var (
 	first = flag.Uint64("first", 1, "first seed of TestSimulation, TestStandbyCluster and TestCopies")
-	seeds = flag.Int("seeds", prove.Size(2, 8), "number of seeds of TestSimulation, TestStandbyCluster and TestCopies")
+	seeds = flag.Int("seeds", prove.Size(1, 8), "number of seeds of TestSimulation, TestStandbyCluster and TestCopies")
 	spend = flag.Duration("spend", 0, "TestSimulation: continue after -seeds until this much CPU time is used")
 	trace = flag.Bool("trace", false, "print the hash of each seed's trace")
 	save  = flag.String("save", "", "directory for the plan, minimized plan and transcript of each failure")
@@ -327,7 +327,7 @@ func TestPlans(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(file), ".plan")
 		t.Run(name, func(t *testing.T) {
 			// The sample depends on the names, so that a new plan does not change it.
-			if crc32.ChecksumIEEE([]byte(name))%16 != 0 && !*sweep {
+			if crc32.ChecksumIEEE([]byte(name))%32 != 0 && !*sweep {
 				prove.OnlyExhaustive(t)
 			}
 			text, err := os.ReadFile(file)
@@ -360,6 +360,7 @@ func TestPlans(t *testing.T) {
 // TestIdleNodesReadRarely verifies that the nodes of a stable cluster read from the store less than
 // once per lease renewal.
 func TestIdleNodesReadRarely(t *testing.T) {
+	prove.OnlyExhaustive(t)
 	const text = `seed 1
 nodes 3
 clients 2 every=200ms

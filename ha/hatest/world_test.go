@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/dcs/lock"
 	"github.com/pghad/pghad/ha/hatest"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // holder is a minimal agent that acquires a lock and holds it until the lease ends.
@@ -91,6 +92,7 @@ func leader(ctx context.Context, env hatest.Env) error {
 // TestCustomAgentIsDeterministic verifies that a custom agent produces the same run for a seed,
 // even with pauses, partitions and kills.
 func TestCustomAgentIsDeterministic(t *testing.T) {
+	prove.OnlyExhaustive(t)
 	run := func(seed uint64) (trace uint64, transcript string) {
 		var text strings.Builder
 		hatest.Run(t, hatest.Config{Seed: seed, Hosts: []string{"a", "b", "c"}, Agent: leader, Transcript: &text}, func(w *hatest.World) {

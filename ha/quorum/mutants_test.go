@@ -171,7 +171,7 @@ func keepsK(v View) Step {
 // mutant.
 func TestWrongOrdersAreCaught(t *testing.T) {
 	t.Parallel()
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	once := state{toggles: 1, crashes: 1, writes: 255}
 	two := func() (*universe, []state) {
 		u := newUniverse(testMembers("a.1", "b.1", "c.1")...)

@@ -410,6 +410,7 @@ func TestArchiveAfterAReelection(t *testing.T) {
 // its commands check and backup require, and that the setting reveals nothing else.
 func TestArchiveCommandNamesPgBackRest(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	place := newArchive(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		place.command(cfg)

@@ -65,6 +65,7 @@ func TestArchiveIsReloadedAndChecked(t *testing.T) {
 // sessions.
 func TestPasswordIsNormalized(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const password = "Gr3y-µ²"
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.ReplicationPassword = password })
 	a.sql("CREATE ROLE nobody; ALTER DATABASE postgres SET role = nobody; ALTER DATABASE postgres SET exit_on_error = on")

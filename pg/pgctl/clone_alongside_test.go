@@ -16,6 +16,7 @@ import (
 
 func TestCloneBeside(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a, b := diverge(t, keepWAL)
 	_, err := a.CloneBeside(a.ctx(), b.up("a"))
 	require.ErrorContains(t, err, "stop it first", "a running primary must be rejected")

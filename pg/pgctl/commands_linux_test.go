@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/postgres/process"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
@@ -62,6 +63,7 @@ const outerDirVariable = "PGCTL_TEST_OUTER_DIR"
 // invisible, as in a sidecar container. A shell outside executes its start and stop commands.
 func TestServerOutsidePIDNamespaceIsRefused(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	if dir := os.Getenv(outerDirVariable); dir != "" {
 		a := newNode(t, "a", func(cfg *pgctl.Config) {
 			ctl := "runuser -u postgres -- " + filepath.Join(cfg.BinDir, "pg_ctl") + " -D " + cfg.DataDir

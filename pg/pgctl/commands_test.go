@@ -144,6 +144,7 @@ func TestCommandsThatFail(t *testing.T) {
 // systemctl leaves the job to systemd.
 func TestStartCommandInterruptedEarly(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a", byCommands(t))
 	a.initialize()
 	begun, proceed := filepath.Join(t.TempDir(), "begun"), filepath.Join(t.TempDir(), "proceed")

@@ -476,6 +476,7 @@ func TestAgentKilledWhileToolRuns(t *testing.T) {
 // started the tool is alive.
 func TestOrphanedToolChildrenAreKilled(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		cfg.CloneCommand = []string{"sh", "-c", "setsid sleep 3600 & echo $! > {dir}/pid; wait"}

@@ -175,6 +175,7 @@ func TestPositionAfterRestart(t *testing.T) {
 // startup process is busy reading it for several polls after every wakeup.
 func TestFenceAfterPartialRecord(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	const arrives = 60 << 20

@@ -630,6 +630,7 @@ func TestGuardedStartFailures(t *testing.T) {
 
 func TestGuardConfigIsChecked(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	needGuard(t)
 	cfg := validConfig(t)
 	for want, edit := range map[string]func(*pgctl.Config){

@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/postgres/conf"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // rules maps pg_hba.conf lines to a substring of the expected error, or to "" if the line is valid.
@@ -63,6 +64,7 @@ func TestCheckHBA(t *testing.T) {
 // TestCheckHBAMatchesPostgreSQL verifies that CheckHBA and PostgreSQL reject the same test lines.
 func TestCheckHBAMatchesPostgreSQL(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	path := filepath.Join(a.cfg.DataDir, "pg_hba.conf")
 	before, err := os.ReadFile(path)

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 )
 
@@ -61,6 +62,7 @@ func TestInitStartStatusStop(t *testing.T) {
 // server's processes cannot be listed.
 func TestStopWhenProcessListFails(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	postmaster := a.status().Postgres
 	a.freeze(postmaster)

@@ -153,6 +153,7 @@ func TestCommitModuleHoldsCommits(t *testing.T) {
 // reload as it does during a long checkpoint.
 func TestCommitModuleDoesNotWaitForTheCheckpointer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const insert = "INSERT INTO t VALUES (1)"
 	a := newPrimary(t, "a", withModule(t))
 	checkpointer, err := strconv.Atoi(a.sql("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))

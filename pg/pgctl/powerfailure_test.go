@@ -78,6 +78,7 @@ func otherProgram(tb testing.TB) string {
 // reboot, including those of a server that used another data directory.
 func TestLockFilesWithReusedPID(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	paths := []string{filepath.Join(a.cfg.DataDir, "postmaster.pid"), filepath.Join(a.cfg.StateDir, ".s.PGSQL."+strconv.Itoa(a.cfg.Port)+".lock")}
 	other := otherProgram(t)
@@ -100,6 +101,7 @@ func TestLockFilesWithReusedPID(t *testing.T) {
 // server that is not visible in /proc is listening on the socket.
 func TestLockFilesOfAHiddenServer(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.crash()
 	socket := filepath.Join(a.cfg.StateDir, ".s.PGSQL."+strconv.Itoa(a.cfg.Port))

@@ -33,6 +33,7 @@ func (n *node) place(path, content string) {
 // timeline ID, and placeholder history files fill the gap in the IDs so that standbys can follow.
 func TestPromoteToReservedTimeline(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	c := newStandby(t, "c", a)

@@ -70,6 +70,7 @@ func TestRewindOfADivergedPrimary(t *testing.T) {
 
 func TestRewindImpossible(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	other := newPrimary(t, "other")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
@@ -168,6 +169,7 @@ func TestCloneKeepsLocalConfiguration(t *testing.T) {
 // needs its old data to vote in an election.
 func TestInterruptedCloneIsUndone(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	require.NoError(t, b.Stop(b.ctx(), pg.StopFast))

@@ -55,6 +55,7 @@ func TestTooManyClonesFail(t *testing.T) {
 // up all attempts.
 func TestCloneBackoff(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newNode(t, "b", failingClone)
 	failed := func(ago ...time.Duration) error {
@@ -121,6 +122,7 @@ func TestFailedClonesExpire(t *testing.T) {
 // TestCanceledClonesDoNotCount verifies that a canceled clone does not count as a failure.
 func TestCanceledClonesDoNotCount(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newNode(t, "b", func(cfg *pgctl.Config) {
 		cfg.CloneCommand = []string{"sleep", "3600"}
@@ -262,6 +264,7 @@ func TestMemberSlotsTTL(t *testing.T) {
 // retains nothing, and newer PostgreSQL versions refuse to use it.
 func TestLostSlotIsRecreated(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {
 		cfg.InitArgs = append(cfg.InitArgs, "--wal-segsize=1")
 		cfg.Parameters["max_slot_wal_keep_size"] = "1MB"

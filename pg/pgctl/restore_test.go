@@ -341,6 +341,7 @@ func TestRestoreWithoutTheTwoPhaseSetting(t *testing.T) {
 // nor a later standby may run its commands, which would delete WAL from the archive.
 func TestRestoreIgnoresCleanupCommands(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	f := newRestoreFixture(t)
 	f.retire()
 	ran := filepath.Join(string(f.archive), "ran")
@@ -358,6 +359,7 @@ func TestRestoreIgnoresCleanupCommands(t *testing.T) {
 // TestRestoreRefusesLinksIntoTheBackup restores a backup whose WAL is outside its data directory.
 func TestRestoreRefusesLinksIntoTheBackup(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	backup := newPrimary(t, "a").baseBackup()
 	backupWAL := backup + "-wal"
 	require.NoError(t, os.Rename(backup+"/pg_wal", backupWAL))

@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/internal/test/nodecert"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -19,6 +20,7 @@ import (
 // its clients still receive the original CA.
 func TestRevokedCertificates(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	account, err := testbed.ServerAccount()
 	require.NoError(t, err)
 	ca := nodecert.NewCA(t)

@@ -144,6 +144,7 @@ func (n *node) shortCtx() context.Context {
 // TestStatusIsOneRoundTrip verifies that Status reuses its connection and needs one round trip.
 func TestStatusIsOneRoundTrip(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	require.NoError(t, a.Close())
 	a.open()
@@ -307,6 +308,7 @@ func TestStatusOfARecovery(t *testing.T) {
 // although existing sessions can still write.
 func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	require.NoError(t, a.SelfCheck(a.ctx()))
 	thaw := a.freeze(a.status().Postgres)
@@ -320,6 +322,7 @@ func TestSelfCheckOfAStoppedPostmaster(t *testing.T) {
 // notice at once when clients cannot reach it.
 func TestSelfCheckOfAnIdlePostmaster(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	postmaster := a.status().Postgres
 	read := func(name string) string {
@@ -360,6 +363,7 @@ func TestSelfCheckOfAnIdlePostmaster(t *testing.T) {
 
 func TestWritesOmitSelfChecks(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", longTimeouts)
 	check := func() uint64 {
 		require.NoError(t, a.SelfCheck(a.ctx()))

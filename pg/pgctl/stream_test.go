@@ -15,6 +15,7 @@ import (
 // and requests a new copy only if the data is known to be unusable.
 func TestCheckStream(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a", fullSegments, func(cfg *pgctl.Config) {
 		cfg.Parameters["wal_keep_size"] = "0"
 		cfg.Parameters["min_wal_size"], cfg.Parameters["max_wal_size"] = "32MB", "32MB"

@@ -45,6 +45,7 @@ func (n *node) awaitWaitingWorker(condition string) {
 // already running, and only one that has PostgreSQL's default.
 func TestSubscriptionWaitsWithoutTheModule(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	publisher := newPublisher(t)
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) { cfg.CommitModule = []string{"/nonexistent/pghad_hold.so"} })
 	a.sql("CREATE SUBSCRIPTION chosen CONNECTION 'host=/nowhere' PUBLICATION p WITH (connect = false, synchronous_commit = local)")

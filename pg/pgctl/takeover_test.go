@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/pg"
 	"github.com/pghad/pghad/pg/pgctl"
 )
@@ -52,6 +53,7 @@ func TestTakeOver(t *testing.T) {
 
 func TestAdoptionRemembersTheSynchronousStandbys(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newNode(t, "a")
 	require.NoError(t, a.Init(a.ctx()))
 	a.place(filepath.Join(a.cfg.DataDir, "postgresql.conf"), "synchronous_standby_names = 'overridden'\n")

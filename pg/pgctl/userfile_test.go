@@ -29,6 +29,7 @@ func (n *node) append(name, lines string) {
 // include line, and that managed settings take precedence.
 func TestUserFileIsKept(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	logged := &testlog.Buffer{}
 	n := newNode(t, "a", func(cfg *pgctl.Config) {
 		cfg.Parameters["work_mem"] = "6MB"
@@ -139,6 +140,7 @@ func (n *node) useLegacyLayout() {
 // converted without loss, whether or not the server is running.
 func TestLegacyFilesAreConverted(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	require.NoError(t, a.Stop(a.ctx(), pg.StopFast))
 	a.useLegacyLayout()
@@ -194,6 +196,7 @@ func TestInterruptedLegacyRewind(t *testing.T) {
 // controller's own test login.
 func TestOverriddenDuringAChange(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	var armed atomic.Bool
 	var override func()
 	a := newPrimary(t, "a", func(cfg *pgctl.Config) {

@@ -47,6 +47,7 @@ func (n *node) fencedAt() pg.Position {
 
 func TestPositionAfterAnInterruptedSegmentSwitch(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	b := newStandby(t, "b", a)
 	size := a.segmentSize()

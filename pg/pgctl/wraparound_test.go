@@ -139,6 +139,7 @@ func TestMultiXactWraparound(t *testing.T) {
 // young, even if it has the SQLSTATE of the wraparound limit.
 func TestOtherLimitIsNotWraparound(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	a := newPrimary(t, "a")
 	a.sql(`ALTER FUNCTION txid_current() RENAME TO former_txid_current; CREATE FUNCTION pg_catalog.txid_current() RETURNS bigint LANGUAGE plpgsql
 		AS $$BEGIN RAISE program_limit_exceeded; END$$`)

@@ -13,6 +13,7 @@ import (
 	"github.com/pghad/pghad/ha/view"
 	"github.com/pghad/pghad/internal/app/clusterview"
 	"github.com/pghad/pghad/internal/postgres/bindir"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -41,6 +42,7 @@ func twoVersions(t *testing.T) (binDir, older string) {
 // and must change them when the primary returns.
 func TestNodeStartsBeforeVersionIsKnown(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	binDir, older := twoVersions(t)
 	endpoint, store := startedStore(t)
 	primary, _ := nodeConfig(t, endpoint, "PGHAD_POSTGRES_BIN_DIR="+older)

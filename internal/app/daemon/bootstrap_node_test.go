@@ -89,6 +89,7 @@ func open(timeline uint32) func(clusterview.View) bool {
 // down, and is left untouched while it is running.
 func TestBootstrapFromExistingData(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	testbed.NeedPostgres(t)
 	endpoint, store := startedStore(t)
 	server, data := startUnmanagedServer(t)

@@ -19,12 +19,14 @@ import (
 	"github.com/pghad/pghad/internal/certs"
 	"github.com/pghad/pghad/internal/stored"
 	"github.com/pghad/pghad/internal/test/nodecert"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // TestRevokedCertificates verifies that both ports of a member refuse a revoked certificate, apart from
 // the inquiry of a lost node.
 func TestRevokedCertificates(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	ca := nodecert.NewCA(t)
 	all := threeNodes(t, "https", tlsVariables(ca.Issue(t, "a", time.Time{}))...)
 	for _, cfg := range all {

@@ -50,7 +50,7 @@ func startHungMember(t *testing.T) *hungMember {
 // TestCostOfAHungMember verifies that each check times out by itself and leaves no connection open.
 func TestCostOfAHungMember(t *testing.T) {
 	t.Parallel()
-	prove.SkipIfShort(t)
+	prove.OnlyExhaustive(t)
 	hung := startHungMember(t)
 	cfg := &config.Config{Cluster: "orders", Node: "a"}
 	cfg.DCS.Endpoints = []string{hung.url}

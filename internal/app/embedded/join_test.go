@@ -148,6 +148,7 @@ func TestReplacedHost(t *testing.T) {
 // another member is unreachable, or has data but no majority.
 func TestNoBootstrapWhileDataMayExist(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	all := threeNodes(t, "http")
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	openStore(t, all[0]).put("one")

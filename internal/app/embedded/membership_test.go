@@ -94,6 +94,7 @@ func TestRunningMemberIsNotReplaced(t *testing.T) {
 // members reach at its address. A copy behind NAT has that address too.
 func TestCopyDoesNotReplaceAMember(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	all := threeNodes(t, "http")
 	stops := []func(){run(t, all[0]), run(t, all[1]), run(t, all[2])}
 	awaitMembers(t, all[0], allServing)
@@ -206,6 +207,7 @@ func TestCopyOfTheDataDoesNotRun(t *testing.T) {
 // TestAllMembersMove verifies that members that have all moved find each other, and keep their IDs and data.
 func TestAllMembersMove(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	ports, err := testbed.FreePorts(12)
 	require.NoError(t, err)
 	names := []string{"a", "b", "c"}

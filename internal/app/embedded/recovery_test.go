@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/app/config"
 	"github.com/pghad/pghad/internal/app/embedded"
 	"github.com/pghad/pghad/internal/app/stores"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // awaitMembers waits until the store has three members that satisfy a condition.
@@ -51,6 +52,7 @@ func write(t *testing.T, cfg *config.Config, key, value string) {
 // but not during a switchover.
 func TestLeadershipAvoidsThePrimary(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	all := threeNodes(t, "http")
 	for _, cfg := range all {
 		run(t, cfg)
@@ -85,6 +87,7 @@ func TestLeadershipAvoidsThePrimary(t *testing.T) {
 // becomes a voter again.
 func TestCrashingMemberRejoins(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	all := threeNodes(t, "http")
 	stop := run(t, all[0])
 	run(t, all[1])

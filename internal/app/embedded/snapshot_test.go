@@ -23,6 +23,7 @@ import (
 // revisions, and that an empty member can join it.
 func TestRestoreASnapshot(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	all := threeNodes(t, "http")
 	a, b, c := all[0], all[1], all[2]
 	stops := []func(){run(t, a), run(t, b), run(t, c)}

@@ -326,6 +326,7 @@ func (c slowConn) Write(p []byte) (int, error) {
 // TestSeveralDatabases verifies that one stuck transaction affects only its own database.
 func TestSeveralDatabases(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	f := newFixture(t, "*")
 	var conns []*pgconn.PgConn
 	for i := range 4 {
@@ -385,6 +386,7 @@ func TestErrorsLeaveNothingPaused(t *testing.T) {
 // address. PgBouncer caches all reported parameters together.
 func TestServerParametersAreRefreshed(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	f := newFixture(t, "postgres")
 	const name = "default_transaction_read_only"
 	require.NoError(t, <-f.send(f.connect(f.Conn), "ALTER DATABASE postgres SET "+name+" = on"))

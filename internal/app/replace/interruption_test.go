@@ -16,6 +16,7 @@ import (
 	"github.com/pghad/pghad/internal/app/replace/journal"
 	"github.com/pghad/pghad/internal/postgres/pitr"
 	"github.com/pghad/pghad/internal/test/crash"
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 // scenario is an operation that replaces the data with the label from, which is "" for no data.
@@ -226,15 +227,16 @@ func (r *trial) requireWhole(label string) {
 // operator then continues in the same or in another way.
 func TestInterruptedReplacement(t *testing.T) {
 	t.Parallel()
+	plans := [][2]string{
+		{"start", "start"},
+		{"start", "cancel"},
+		{"start", "failover"},
+		{"cancel", "start"},
+		{"failover", "start"},
+		{"failover", "cancel"},
+	}
 	for name, c := range scenarios {
-		for _, plan := range [][2]string{
-			{"start", "start"},
-			{"start", "cancel"},
-			{"start", "failover"},
-			{"cancel", "start"},
-			{"failover", "start"},
-			{"failover", "cancel"},
-		} {
+		for _, plan := range prove.Size(plans[:2], plans) {
 			t.Run(name+"/"+plan[0]+" then "+plan[1], func(t *testing.T) {
 				t.Parallel()
 				crash.Everywhere(t, func(t *testing.T, crashes *crash.Schedule) {

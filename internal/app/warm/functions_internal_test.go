@@ -20,6 +20,7 @@ import (
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/httpcommand"
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
@@ -83,6 +84,7 @@ CREATE EVENT TRIGGER refuse ON ddl_command_start EXECUTE FUNCTION refuse()`)
 
 func TestCleanupResumesAfterAFailure(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	_, server, query := startServer(t)
 	require.NoError(t, listFunction.create(t.Context(), server, ""))
 	require.NoError(t, loadFunction.create(t.Context(), server, "template1"))
@@ -105,6 +107,7 @@ func TestCleanupResumesAfterAFailure(t *testing.T) {
 
 func TestFormerExtensionsAreReportedButKept(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	_, server, query := startServer(t)
 	query("CREATE SCHEMA pghad_warm; CREATE EXTENSION pg_buffercache SCHEMA pghad_warm; CREATE EXTENSION pg_prewarm SCHEMA pg_catalog")
 	var log strings.Builder
@@ -130,6 +133,7 @@ func TestBuffersIsRefusedWhileOff(t *testing.T) {
 
 func TestListNeedsNoTemporaryFiles(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	const size, blocks = 256 << 20, 256 << 20 / 8192
 	server := sessionsOf(testbed.StartPostgres(t, map[string]string{"shared_buffers": "256MB", "temp_file_limit": "0"}))
 	require.NoError(t, listFunction.create(t.Context(), server, ""))

@@ -13,6 +13,7 @@ import (
 
 	"github.com/pghad/pghad/ha"
 	"github.com/pghad/pghad/internal/postgres/client"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 	"github.com/pghad/pghad/pg"
 )
@@ -52,6 +53,7 @@ func startServer(t *testing.T) (_ *testbed.PostgresServer, _ client.Server, quer
 
 func TestBuffersStopsAfterAFailedList(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	_, server, _ := startServer(t)
 	refused := errors.New("too many connections")
 	sessions := 0
@@ -75,6 +77,7 @@ func TestBuffersStopsAfterAFailedList(t *testing.T) {
 
 func TestCanceledListIsNotKept(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	_, server, query := startServer(t)
 	query("CREATE TABLE hot AS SELECT 1 AS id")
 	first, cancel := context.WithCancel(t.Context())
@@ -130,6 +133,7 @@ JOIN pg_class ON relfilenode = file WHERE oid >= 16384 AND relkind = 'r' AND for
 
 func TestRecountSparesChildrenWithoutAutovacuum(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	_, server, query := startServer(t)
 	query(`CREATE TABLE parent AS SELECT 1 AS id;
 CREATE TABLE child () INHERITS (parent) WITH (autovacuum_enabled = off); INSERT INTO child VALUES (2)`)
@@ -140,6 +144,7 @@ CREATE TABLE child () INHERITS (parent) WITH (autovacuum_enabled = off); INSERT 
 
 func TestRecountYields(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	_, server, query := startServer(t)
 	query(`CREATE FUNCTION slow(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
 CREATE TABLE t AS SELECT 1 AS id; CREATE INDEX ON t (slow(id));

@@ -5,11 +5,13 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
 func TestEtcdClusterSurvivesLeaderFailure(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	c := testbed.StartEtcdCluster(t, testbed.EtcdConfig{}, 3)
 	require.Len(t, c.Endpoints(), 3)
 	leader, others, err := c.Leader(t.Context())

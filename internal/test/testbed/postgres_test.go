@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/pghad/pghad/internal/test/prove"
 )
 
 func TestPostgresLifecycle(t *testing.T) {
@@ -31,6 +33,7 @@ func TestPostgresLifecycle(t *testing.T) {
 
 func TestPostgresReportsStartupFailure(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	s, err := NewPostgres(PostgresConfig{BinDir: NeedPostgres(t), Dir: Dir(t), Parameters: map[string]string{"no_such_setting": "1"}})
 	require.NoError(t, err)
 	require.NoError(t, s.Init(t.Context()))

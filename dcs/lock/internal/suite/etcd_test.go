@@ -12,6 +12,7 @@ import (
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/etcd"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -125,6 +126,7 @@ func TestAdoptOnEtcd(t *testing.T) {
 // transaction size limit.
 func TestLockerOnEtcdHoldsMany(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	server := testbed.StartEtcd(t)
 	ctx, cancel := context.WithTimeout(t.Context(), caseTimeout)
 	defer cancel()

@@ -25,6 +25,7 @@ import (
 
 	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/dcs/lock"
+	"github.com/pghad/pghad/internal/test/prove"
 	"github.com/pghad/pghad/internal/test/testbed"
 )
 
@@ -328,6 +329,7 @@ func populate(tb testing.TB, endpoint string, sessions, keys int) {
 // empty store and in a populated one.
 func TestLockerIdleRoundTrips(t *testing.T) {
 	t.Parallel()
+	prove.OnlyExhaustive(t)
 	counter := startRPCCounter(t, testbed.StartEtcd(t))
 	idle := func(locks int) (proof int) {
 		t.Helper()
