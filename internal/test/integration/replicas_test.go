@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/pghad/pghad/ha"
@@ -64,6 +65,21 @@ func (c *cluster) awaitSlot(node, name string, there bool) {
 		"slot %s on %s: want exists=%t", name, node, there)
 }
 
+// consumeUntilSynchronized advances a logical slot, as its consumer would. A standby's copy is temporary,
+// and is lost in a failover, until the slot has passed the point at which the standby was cloned.
+func (c *cluster) consumeUntilSynchronized(slot, primary string, standbys ...string) {
+	c.t.Helper()
+	require.EventuallyWithT(c.t, func(t *assert.CollectT) {
+		require.NoError(t, c.sql(primary, "SELECT pg_log_standby_snapshot()"))
+		require.NoError(t, c.sql(primary, "SELECT pg_replication_slot_advance('"+slot+"', pg_current_wal_flush_lsn())"))
+		for _, name := range standbys {
+			var temporary bool
+			require.NoError(t, c.sql(name, "SELECT temporary FROM pg_replication_slots WHERE slot_name = '"+slot+"'", &temporary))
+			require.False(t, temporary, "the slot on %s", name)
+		}
+	}, time.Minute, timing.Observe/3)
+}
+
 // TestCascadingReplicaAndPermanentSlots verifies that new nodes clone from a replica tagged
 // clonefrom. A node tagged replicatefrom streams from that replica, stays out of the quorum, and
 // switches to a surviving node when its source fails. Physical slots survive a failover.
@@ -108,6 +124,9 @@ func TestCascadingReplicaAndPermanentSlots(t *testing.T) {
 	for _, name := range []string{"a", "b", "c", "d"} {
 		c.awaitSlot(name, "receiver", true)
 		c.awaitSlot(name, "changes", name == "a" || synchronized && name != "d")
+	}
+	if synchronized {
+		c.consumeUntilSynchronized("changes", "a", "b", "c")
 	}
 	require.NoError(t, c.sql("a", "CREATE TABLE t (i int)"))
 	var read string
