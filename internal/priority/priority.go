@@ -11,6 +11,7 @@ package priority
 import (
 	"os"
 	"runtime"
+	"sync"
 	"syscall"
 
 	"github.com/pghad/pghad/internal/procfs"
@@ -49,11 +50,18 @@ func niceOf(thread int) (nice int, ok bool) {
 // renice sets the nice value of a process and of the descendants that it already has. The value is
 // per thread, and setting it for a process group reaches every thread.
 func renice(pid, nice int) {
-	_ = syscall.Setpriority(syscall.PRIO_PROCESS, pid, nice) // the process may have exited
-	_ = syscall.Setpriority(syscall.PRIO_PGRP, pid, nice)    // or may not lead a group
-	for _, p := range procfs.All() {
-		if p.Parent == pid {
-			renice(p.PID, nice)
+	// The process table is read only once, because clients may be waiting for the start to finish. It
+	// is read after the first change, so that a child is either listed or inherits the new value.
+	processes := sync.OnceValue(procfs.All)
+	var set func(pid int)
+	set = func(pid int) {
+		_ = syscall.Setpriority(syscall.PRIO_PROCESS, pid, nice) // the process may have exited
+		_ = syscall.Setpriority(syscall.PRIO_PGRP, pid, nice)    // or may not lead a group
+		for _, p := range processes() {
+			if p.Parent == pid {
+				set(p.PID)
+			}
 		}
 	}
+	set(pid)
 }
