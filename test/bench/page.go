@@ -207,9 +207,8 @@ func (r *results) writeRoutes(text *report) {
 	r.writeChecks(text, sectionRoutes)
 	text.paragraphf(`On each [route](applications.md), %d clients share a pgx pool. A client runs a transaction that inserts a row
 		and stays open for %s, waits %s, and repeats. It does not retry, and a request fails after %s. Downtime is the longest
-		time in which no client of the route committed. Rows are not checked afterward. With the default profile, each route
-		gets its own dead host and its own switchover. In all other cases, the routes of a cluster share the event, so their
-		clients compete for the CPUs when they reconnect.`, routes.Clients, duration(routes.Work), duration(routes.Interval), duration(routes.Timeout))
+		time in which no client of the route committed. Rows are not checked afterward. Each route gets its own event, so that
+		every figure is for the same number of clients.`, routes.Clients, duration(routes.Work), duration(routes.Interval), duration(routes.Timeout))
 	text.paragraphf("pghad's routes use TLS, except between the clients and PgBouncer. The `pghad dsn` route uses the URL for " +
 		"`--driver libpq`, whose keepalives and TCP user timeout the benchmark applies to pgx's sockets. Its pool has room to " +
 		"replace failed connections that pgx is still closing, because libpq closes them at once. Such a client cannot detect " +

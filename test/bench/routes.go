@@ -85,9 +85,8 @@ func (c *cluster) routed() routed {
 	return r
 }
 
-// routeScenario returns a scenario that measures all routes of a cluster. For the README's figures,
-// each route gets its own event, because the logins of the other routes would delay its clients.
-// Otherwise the routes share one event, which saves time.
+// routeScenario returns a scenario that measures all routes of a cluster. Each route gets its own
+// event, because the logins of the other routes would delay its clients.
 func routeScenario(name, title string, event routeEvent) scenario {
 	return scenario{name: name, title: title, long: true, measure: func(c *cluster, ctx context.Context, _ *bench, result *measured) error {
 		if c.routes == nil {
@@ -98,12 +97,8 @@ func routeScenario(name, title string, event routeEvent) scenario {
 		}
 		all := c.routes.Routes
 		defer func() { c.routes.Routes = all }()
-		together := len(all)
-		if c.profile == profileDefault && (name == hostScenario || name == switchoverScenario) {
-			together = 1
-		}
-		for some := range slices.Chunk(all, together) {
-			c.routes.Routes = some
+		for i := range all {
+			c.routes.Routes = all[i : i+1]
 			if err := c.measureEvent(ctx, event, result); err != nil {
 				return err // the cluster is recreated
 			}
