@@ -111,7 +111,7 @@ func (r *results) writeDowntime(text *report) {
 		{"Processes are killed", "It kills the same processes, but the host's kernel resets their connections. The rejoin lasts from the restart of the agent until all replicas stream."},
 		{"Processes freeze", "It suspends the same processes. The host's kernel still acknowledges packets."},
 		{"Cut off", "It drops the packets between the primary's host and all other nodes and store servers. Clients can still reach the primary."},
-		{"Agent restarts", fmt.Sprintf("It kills the agent and starts it after %s, as pghad's systemd unit does. PostgreSQL and pghad's guard keep running, but pghad's store member exits with its agent.", duration(restartDelay))},
+		{"Agent restarts", fmt.Sprintf("It kills the agent and starts it after %s, as pghad's systemd unit does. PostgreSQL and pghad's guard keep running, but pghad's store member exits with its agent. With pghad's tuned profile, the lease can expire before the agent is back, which causes a failover.", duration(restartDelay))},
 		{"Agent stays down", fmt.Sprintf("The same, but the agent starts %s after another node was promoted, or after %s.", duration(settleTime), duration(outageLength))},
 		{"Store is unavailable", fmt.Sprintf("It suspends all three members of pghad's store, Patroni's etcd or the monitor for %s. After the measurement it restarts Patroni's agents, so that the next run does not depend on their recovery.", duration(outageLength))},
 		{"Store leader's host dies", fmt.Sprintf("The host of the replica whose member leads pghad's store dies for %s. The other systems have no store on their nodes.", duration(faultLength))},
@@ -328,6 +328,8 @@ func (r *results) writeSetup(text *report) {
 // writeParts lists the invocations that the results come from.
 func (r *results) writeParts(text *report) {
 	text.heading("## Measurements")
+	text.paragraphf(`The speed of a virtual machine varies from day to day, and pghad's figures vary with it, because they consist
+		more of work and less of timeouts than those of the other systems. Compare figures only within one of these runs.`)
 	var rows [][]string
 	var hosts []string
 	for _, p := range r.Parts {
