@@ -207,8 +207,9 @@ func (r *results) writeRoutes(text *report) {
 	r.writeChecks(text, sectionRoutes)
 	text.paragraphf(`On each [route](applications.md), %d clients share a pgx pool. A client runs a transaction that inserts a row
 		and stays open for %s, waits %s, and repeats. It does not retry, and a request fails after %s. Downtime is the longest
-		time in which no client of the route committed. Rows are not checked afterward. Each route gets its own event, so that
-		every figure is for the same number of clients.`, routes.Clients, duration(routes.Work), duration(routes.Interval), duration(routes.Timeout))
+		time in which no client of the route committed. Rows are not checked afterward. Each route is measured alone, with
+		its own failure, switchover or restart.`,
+		routes.Clients, duration(routes.Work), duration(routes.Interval), duration(routes.Timeout))
 	text.paragraphf("pghad's routes use TLS, except between the clients and PgBouncer. The `pghad dsn` route uses the URL for " +
 		"`--driver libpq`, whose keepalives and TCP user timeout the benchmark applies to pgx's sockets. Its pool has room to " +
 		"replace failed connections that pgx is still closing, because libpq closes them at once. Such a client cannot detect " +
@@ -328,8 +329,8 @@ func (r *results) writeSetup(text *report) {
 // writeParts lists the invocations that the results come from.
 func (r *results) writeParts(text *report) {
 	text.heading("## Measurements")
-	text.paragraphf(`The speed of a virtual machine varies from day to day, and pghad's figures vary with it, because they consist
-		more of work and less of timeouts than those of the other systems. Compare figures only within one of these runs.`)
+	text.paragraphf(`Compare two figures only if they come from the same command below. The hosts are virtual
+		machines whose speed varies from day to day, and pghad's downtime varies with it.`)
 	var rows [][]string
 	var hosts []string
 	for _, p := range r.Parts {
