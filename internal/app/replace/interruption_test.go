@@ -7,9 +7,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/pghad/pghad/dcs"
 	"github.com/pghad/pghad/ha/admin"
 	"github.com/pghad/pghad/ha/record"
 	"github.com/pghad/pghad/internal/app/config"
@@ -260,6 +262,30 @@ func TestInterruptedReplacement(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestInterruptedAgentLeavesNoClaim covers the goroutine that takes the claim while a restore resumes.
+func TestInterruptedAgentLeavesNoClaim(t *testing.T) {
+	t.Parallel()
+	crash.Everywhere(t, func(t *testing.T, crashes *crash.Schedule) {
+		t.Helper()
+		command := &crash.Schedule{Observe: func(point string) {
+			if point == "during the recovery" {
+				panic(point)
+			}
+		}}
+		s := newSite(t, command)
+		require.Panics(t, func() { command.Attempt(func() { s.run(s.restore) }) })
+
+		s.crashes = crashes
+		s.run(func(ctx context.Context, r *replacer) error {
+			crashes.Attempt(func() { require.NoError(t, s.startAgent(ctx, r)) })
+			time.Sleep(2 * recordPollInterval)
+			_, err := s.Get(ctx, claimKey(s.keys))
+			require.ErrorIs(t, err, dcs.ErrNotFound)
+			return nil
+		})
+	})
 }
 
 // TestRecordedRestoreSurvivesAbandon covers a command that cannot read the store, after the agent has died

@@ -191,6 +191,8 @@ func (p *pendingReplacement) place(ctx context.Context, work journal.Work) (jour
 	}
 	placing, stop := context.WithCancelCause(ctx)
 	var checker sync.WaitGroup
+	defer checker.Wait() // A checker that outlived this call could take the claim after its release.
+	defer stop(nil)
 	checker.Go(func() {
 		for {
 			if _, err := p.check(placing, work); isVoid(err) {
@@ -202,8 +204,6 @@ func (p *pendingReplacement) place(ctx context.Context, work journal.Work) (jour
 		}
 	})
 	placed, err := p.node.Proceed(placing, work)
-	stop(nil)
-	checker.Wait()
 	switch cause := context.Cause(placing); {
 	case isVoid(cause):
 		return placed, cause
