@@ -52,8 +52,9 @@ func (r *results) writeWorst(text *report) {
 		or for at most %s. Each node has an ext4 file system on a loop device. A failed disk returns I/O errors, and a hung
 		disk is a frozen file system. The store outage lasts for %s. Patroni always runs in synchronous mode, and %d of its
 		clusters run at once. A cluster is replaced after %d faults, because pghad [backs off](failover.md#hangs) after
-		repeated failovers. The benchmark does not act as an operator, so a cluster does not recover from the
-		[cases that need one](failover.md#other-failures): a preserved node, or files that a deletion has left behind.`, duration(calmLength), duration(patience), duration(lostStore), worstLanes, faultsPerCluster)
+		repeated failovers.`, duration(calmLength), duration(patience), duration(lostStore), worstLanes, faultsPerCluster)
+	text.paragraphf(`A node [needs an operator](failover.md#other-failures) if it is preserved, or if a deletion has left files
+		in its data directory. The benchmark does not repair such a node, and reports that the cluster did not recover.`)
 }
 
 // writeWorstHeadlines writes the README's table of the typical and the worst fault of each system.

@@ -269,6 +269,7 @@ func TestInterruptedAgentLeavesNoClaim(t *testing.T) {
 	t.Parallel()
 	crash.Everywhere(t, func(t *testing.T, crashes *crash.Schedule) {
 		t.Helper()
+		// The command always dies at the same point, which leaves the recovery to the agent.
 		command := &crash.Schedule{Observe: func(point string) {
 			if point == "during the recovery" {
 				panic(point)

@@ -191,8 +191,8 @@ func (p *pendingReplacement) place(ctx context.Context, work journal.Work) (jour
 	}
 	placing, stop := context.WithCancelCause(ctx)
 	var checker sync.WaitGroup
-	defer checker.Wait() // A checker that outlived this call could take the claim after its release.
-	defer stop(nil)
+	defer checker.Wait() // The checker uses the fields of p without a lock.
+	defer stop(nil)      // It could otherwise take the claim after its release.
 	checker.Go(func() {
 		for {
 			if _, err := p.check(placing, work); isVoid(err) {
